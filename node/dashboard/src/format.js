@@ -33,7 +33,7 @@ export function moment(time) {
 }
 
 export function duration(ms) {
-  const units = Object.entries({ day: 86_400_000, hour: 3_600_000, minute: 60_000 });
+  const units = Object.entries({ year: 365 * 86_400_000, day: 86_400_000, hour: 3_600_000, minute: 60_000 });
   const [unit, length] = units.find(([, length]) => ms >= 2 * length) ?? ['second', 1000];
   return plural(Math.floor(ms / length), unit);
 }

@@ -32,7 +32,7 @@ export function healthOf(node) {
   // All nodes report the state of a host's certificate, and the nodes that DNS leaves out.
   const isOwn = ({ code, subject }) =>
     code === 'NodeWithdrawn' ? subject.node === node.node : !subject?.host && code !== 'WaitingForDns';
-  return complaintsOf(node.report.status).some(isOwn)
+  return machineComplaintsOf(node.report.status).some(isOwn)
     ? { tone: 'warn', text: 'degraded' }
     : { tone: 'good', text: 'healthy' };
 }
@@ -86,7 +86,7 @@ export function failingOrigins(statuses) {
   }));
 }
 
-export function complaintsOf(status) {
+function complaintsOf(status) {
   const unfenced =
     !status.fence_valid && 'purges may be missed, so services with strict freshness revalidate every hit';
   const leaderless =
@@ -97,13 +97,18 @@ export function complaintsOf(status) {
   return [...(typed ?? []), ...lines.map((text) => ({ text }))];
 }
 
+/** The problems that lie with a site, and the tab that mends each. */
 const TABS = {
+  CertificateMissing: 'domains',
   ConnectorAway: 'origins',
   ServiceInMaintenance: 'origins',
   MonthlyUsageHigh: 'usage',
   MonthlyLimitReached: 'usage',
   StorageNearlyFull: 'usage',
 };
+
+/** All nodes report a site's problem, although none of them is at fault. */
+export const machineComplaintsOf = (status) => complaintsOf(status).filter(({ code }) => !(code in TABS));
 
 function linkTo({ code, check, subject }, services = []) {
   const name = subject?.service ?? services.find(({ hosts }) => hosts.includes(subject?.host))?.name;

@@ -146,6 +146,11 @@ async function grantAndLimit(page) {
   await card(page, 'Monthly use').getByText('limit reached').waitFor();
   await page.getByText('broken', { exact: true }).waitFor();
   await inspect(page, 'limits');
+
+  await visit(page, 'Overview');
+  await card(page, 'Problems').getByText('museum has served all of its 10 requests').waitFor();
+  await visit(page, 'Network');
+  await card(page, 'eu/lon').getByText('healthy').first().waitFor();
 }
 
 async function followOldLinks(page) {

@@ -223,7 +223,7 @@ async function inviteAColleague(page) {
   await button(page, 'Accept the invitation').click();
 
   await visit(page, 'Sites');
-  await card(page, 'All sites').getByText('shop.test').waitFor();
+  await card(page, 'All sites').getByRole('link', { name: 'shop' }).waitFor();
   assert.doesNotMatch(await page.locator('body').innerText(), /blog|Add site|Settings/);
   await openSite(page, 'shop');
   await review(page, 'Rules', 'Add redirect', { 'Path is': '/sale', 'Redirect to': '/news/' });

@@ -92,14 +92,16 @@ impl Standing {
 
     fn traffic_problem(&self, service: &str) -> Option<Problem> {
         let Self { totals: Totals { requests, bytes, .. }, shares, .. } = *self;
+        // Nodes have slightly different counts, and only equal texts become one message.
+        let part = |used: u64, limit: u64| if used >= limit { "all" } else { "most" };
         let mut used = Vec::new();
         if let Some(limit) = shares.monthly_requests_max.filter(|limit| is_nearly_used(requests, *limit)) {
-            used.push(format!("{requests} of its {limit} requests"));
+            used.push(format!("{} of its {limit} requests", part(requests, limit)));
         }
         if let Some(limit) = shares.monthly_bytes_max.filter(|limit| is_nearly_used(bytes, *limit)) {
-            used.push(format!("{} of its {}", size(bytes), size(limit)));
+            used.push(format!("{} of its {}", part(bytes, limit), size(limit)));
         } else if let Some(alert) = shares.monthly_bytes_alert.filter(|alert| bytes >= *alert) {
-            used.push(format!("{} (its alert is at {})", size(bytes), size(alert)));
+            used.push(format!("at least the {} of its alert", size(alert)));
         }
         if used.is_empty() {
             return None;

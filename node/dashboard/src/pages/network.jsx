@@ -1,6 +1,6 @@
 import { request, usePoll } from '../api.js';
 import { bitrate, bytes, duration, millis, moment, percent, plural, rate, some } from '../format.js';
-import { complaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
+import { machineComplaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
 import { Badge, Card, Meter, Prose, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
 import { Choice } from './choice.jsx';
@@ -63,7 +63,7 @@ function Pop({ pop, mesh }) {
       {pop.nodes.map(
         ({ node, report }) =>
           report &&
-          complaintsOf(report.status)
+          machineComplaintsOf(report.status)
             .slice(0, 3)
             .map(({ text, summary = text }) => (
               <small class="complaint dot warn">

@@ -4,7 +4,7 @@
 import { useState } from 'preact/hooks';
 import { query, request, usePoll } from '../api.js';
 import { bytes, count } from '../format.js';
-import { Badge, Card, Failure, Meter, Table } from '../parts/basics.jsx';
+import { Card, Failure, Meter, Table } from '../parts/basics.jsx';
 import { Coverage } from '../parts/figures.jsx';
 import { link, navigate } from '../route.js';
 

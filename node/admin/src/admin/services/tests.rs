@@ -76,10 +76,14 @@ async fn services_are_listed_with_their_source() {
     let node = Node::start(vec![]).await;
     let (status, answer) = node.send("GET", "/v1/services", &[], "").await;
     assert_eq!(status, 200);
-    let shop = json!({"name": "shop", "hosts": ["shop.org"], "origins": [], "has_bucket": false, "source": "file", "problem": null});
+    let shop = json!({
+        "name": "shop", "hosts": ["shop.org"], "origins": [], "has_bucket": false, "source": "file", "problem": null,
+        "is_dashboard": false,
+    });
     let blog = json!({
         "name": "blog", "hosts": ["blog.org"], "origins": [], "has_bucket": false, "source": "mesh", "problem": null,
         "definition": "hosts = 'blog.org'", "etag": super::shown_tag(Some("hosts = 'blog.org'")).0,
+        "is_dashboard": false,
     });
     assert_eq!(answer["services"], json!([blog, shop]));
     assert_eq!(node.send("GET", "/v1/services/blog", &[], "").await, (200, blog));

@@ -48,11 +48,9 @@ async fn every_operation_demands_the_token_that_the_document_names() {
         let path = path.replace(['{', '}'], "") + "?name=shop";
         let (status, _) = node.send(&method, &path, &[], "").await;
         let Some(scopes) = operation["x-scope"].as_str() else {
-            assert_eq!(
-                status,
-                if operation["operationId"] == "signIn" { 415 } else { 200 },
-                "{method} {path}"
-            );
+            let signs_in =
+                method == "POST" && (path.starts_with("/v1/session") || path.starts_with("/v1/sign-in"));
+            assert_eq!(status, if signs_in { 415 } else { 200 }, "{method} {path}");
             continue;
         };
         assert!(status == 401 || status == 403, "{method} {path}: {status}");
