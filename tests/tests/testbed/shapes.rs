@@ -13,7 +13,9 @@ async fn chaos_exercises_every_kind_of_record() {
     let admin = Cluster::attach(&bed.dir()).and_then(|cluster| cluster.any_admin()).expect("a node runs");
     let records: Value = admin.get("/v1/records").await.expect("it lists its records");
     let kinds = records["kinds"].as_array().expect("there are kinds");
-    let names: BTreeSet<&str> = kinds.iter().filter_map(|kind| kind["name"].as_str()).collect();
+    let mut names: BTreeSet<&str> = kinds.iter().filter_map(|kind| kind["name"].as_str()).collect();
+    // Nodes accept only a provider that answers over trusted HTTPS, and a testbed has none.
+    assert!(names.remove("sso"));
     assert_eq!(names, BTreeSet::from_iter(ItemKind::exercised_records()), "each kind needs an `ItemKind`");
 }
 

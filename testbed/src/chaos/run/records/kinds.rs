@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::authenticator::{self, Authenticator};
 use crate::{
     chaos::run::mesh::Target,
     client::{Client, HttpRequest, HttpResponse},
@@ -56,6 +57,11 @@ pub enum ItemKind {
     Redirect,
     /// A person who is invited, and later revoked.
     Person,
+    /// A person who adds a passkey, signs in with it, and issues a token.
+    Passkey,
+    /// A service whose grant has a further domain.
+    Grant,
+    Connector,
 }
 
 /// The node refused a change because of a concurrent one, which P14 allows.
@@ -116,7 +122,10 @@ impl ItemKind {
             Self::Invite => &["invite"],
             Self::Setting => &["setting"],
             Self::Redirect => &["redirect"],
-            Self::Person => &["token", "revocation"],
+            Self::Person => &["person", "token", "revocation"],
+            Self::Passkey => &["passkey", "passkey-use", "issuer"],
+            Self::Grant => &["grant"],
+            Self::Connector => &["connector"],
         }
     }
 
@@ -171,6 +180,12 @@ impl Api<'_> {
             ItemKind::Service => self.set_service(id, json!({})).await?,
             ItemKind::Token => post("tokens", json!({ "name": id, "scopes": ["read"] })).await?,
             ItemKind::Person => post("team", json!({ "name": id, "role": "view" })).await?,
+            ItemKind::Passkey => self.use_passkey(id).await?,
+            ItemKind::Grant => {
+                self.set_service(id, json!({})).await?;
+                put(&format!("services/{id}/grant"), json!({ "domains": granted_domains(id) })).await?
+            }
+            ItemKind::Connector => post("connectors", json!({ "name": id, "services": [id] })).await?,
             ItemKind::Certificate => {
                 let made = rcgen::generate_simple_self_signed([format!("{id}.test")])?;
                 let pem = made.cert.pem() + &made.signing_key.serialize_pem();
@@ -221,9 +236,10 @@ impl Api<'_> {
     pub async fn delete(self, kind: ItemKind, id: &str, listed: &Value) -> Result<Value> {
         let below = |path: &str| (Method::DELETE, format!("{path}/{id}"), Value::Null);
         let (method, path, body) = match kind {
-            ItemKind::Service | ItemKind::Guarded => below("services"),
+            ItemKind::Service | ItemKind::Guarded | ItemKind::Grant => below("services"),
+            ItemKind::Connector => below("connectors"),
             ItemKind::Token => below("tokens"),
-            ItemKind::Person => below("team"),
+            ItemKind::Person | ItemKind::Passkey => below("team"),
             ItemKind::Certificate => below("certificates"),
             ItemKind::Host => return self.edit_hosts(|hosts| hosts.retain(|host| host != id)).await,
             ItemKind::Staged => (Method::POST, format!("services/{id}/staged/abort"), json!({})),
@@ -252,7 +268,9 @@ impl Api<'_> {
     /// The items by their ids.
     pub async fn list(self, kind: ItemKind) -> Result<BTreeMap<String, Value>> {
         let (path, array, id) = match kind {
-            ItemKind::Service => ("services", "services", "/name"),
+            ItemKind::Service | ItemKind::Grant => ("services", "services", "/name"),
+            ItemKind::Connector => ("connectors", "connectors", "/name"),
+            ItemKind::Passkey => ("team", "people", "/name"),
             ItemKind::Token => ("tokens", "tokens", "/name"),
             ItemKind::Person => ("team", "sessions", "/name"),
             ItemKind::Certificate => ("certificates", "certificates", "/name"),
@@ -299,6 +317,15 @@ impl Api<'_> {
             ItemKind::Key => self.get(&format!("kv/app/keys/{id}")).await?,
             ItemKind::Guarded if listed["set"]["rules"].is_null() => bail!("it lacks its WAF set"),
             ItemKind::Feed if listed["entries"] == 0 => bail!("it lacks its entries"),
+            ItemKind::Passkey if listed["passkeys"][0]["used_at"].is_null() => {
+                bail!("it has used no passkey")
+            }
+            ItemKind::Passkey if listed["issued"][0].is_null() => bail!("it has issued no token"),
+            ItemKind::Grant => {
+                let grant: Value = self.get(&format!("services/{id}/grant")).await?.json()?;
+                ensure!(grant["domains"] == granted_domains(id), "it lacks its grant");
+                return Ok(());
+            }
             _ => return Ok(()),
         };
         ensure!(
@@ -384,6 +411,32 @@ impl Api<'_> {
             .await
     }
 
+    async fn use_passkey(self, name: &str) -> Result<Value> {
+        let device = Authenticator::new()?;
+        let invitation = self.call(Method::POST, "team", json!({ "name": name, "role": "admin" })).await?;
+        let first = self.post_from_browser(None, "session", json!({ "code": invitation["code"] })).await?;
+        let first = first["token"].as_str();
+
+        let begun = self.post_from_browser(first, "account/challenges", json!({})).await?;
+        let credential = device.create(&begun["options"])?;
+        let passkey = json!({ "label": name, "ceremony": begun["ceremony"], "credential": credential });
+        self.post_from_browser(first, "account/passkeys", passkey).await?;
+
+        let begun = self.post_from_browser(None, "sign-in/passkey", json!({})).await?;
+        let proof = json!({ "ceremony": begun["ceremony"], "credential": device.get(&begun["options"]) });
+        let second = self.post_from_browser(None, "session/passkey", proof).await?;
+        let token = json!({ "name": format!("of-{name}"), "scopes": ["read"] });
+        self.post_from_browser(second["token"].as_str(), "tokens", token).await
+    }
+
+    async fn post_from_browser(self, session: Option<&str>, path: &str, body: Value) -> Result<Value> {
+        let mut request = self.request(Method::POST, path, JSON, body.to_string());
+        request.host = authenticator::HOST.to_owned();
+        request.fields.retain(|(name, _)| name != "authorization");
+        request.fields.extend(session.map(|token| ("authorization".to_owned(), format!("Bearer {token}"))));
+        self.send(request.field("origin", authenticator::ORIGIN)).await
+    }
+
     /// A ban has no receipt. It counts as acknowledged once the node lists it.
     async fn provoke_ban(self, address: &str) -> Result<()> {
         let request =
@@ -432,6 +485,10 @@ impl Api<'_> {
 
 fn elements(array: &Value) -> Vec<Value> {
     array.as_array().cloned().unwrap_or_default()
+}
+
+fn granted_domains(service: &str) -> Value {
+    json!([format!("*.{service}.test"), format!("{service}.test")])
 }
 
 fn source_of(redirect: &Value) -> Option<Value> {
