@@ -1,6 +1,9 @@
 //! A disk that fails, or kept only a part of what was written last.
 
-use std::process::{Command, Output};
+use std::{
+    os::unix::process::CommandExt,
+    process::{Command, Output},
+};
 
 use super::*;
 use crate::index::Advance;
@@ -109,7 +112,7 @@ async fn cramped() {
         assert!(store.write(purge_url("object"), 0, NOW).await.is_err(), "nor is the next");
         assert!(!store.stamp().iter().any(|(log, _)| log.as_str() == "local"), "no log is begun");
         println!("refused");
-        std::process::exit(0);
+        end_abruptly();
     }
 }
 
@@ -139,8 +142,14 @@ fn run_cramped(test: &str, dir: &Path) -> String {
         .output()
         .expect("starts");
     let said = String::from_utf8_lossy(&stdout).into_owned();
-    assert!(status.success(), "{said}{}", String::from_utf8_lossy(&stderr));
+    assert!(status.success(), "{status}: {said}{}", String::from_utf8_lossy(&stderr));
     said
+}
+
+/// Ends the process with success. `exit` would destroy RocksDB's static objects while its threads still use them.
+fn end_abruptly() -> ! {
+    let error = Command::new("true").exec();
+    panic!("the process cannot be replaced: {error}");
 }
 
 /// Purges until its files may not grow any more, and goes on when they may again.
@@ -182,7 +191,7 @@ async fn cramped_for_a_while() {
     .await;
     println!("applied {}", number + 1);
     // Skip the clean shutdown: acknowledged writes must already be on disk.
-    std::process::exit(0);
+    end_abruptly();
 }
 
 /// RocksDB keeps a write error until it is reopened.
