@@ -36,8 +36,6 @@ pub(super) struct ConnectOptions {
 
 pub(super) async fn run(options: ConnectOptions) -> Result<u8, ClientError> {
     log_to_stderr(&LogSettings { level: options.log_level, ..LogSettings::default() });
-    // Huge pages would multiply the little memory that a connector needs.
-    let _ = nix::sys::prctl::set_thp_disable(true);
     // The token and the proxy are parsed here, because clap's errors would repeat their secrets.
     let proxy = options.proxy.or_else(|| std::env::var("https_proxy").ok()).filter(|url| !url.is_empty());
     let options = agent::Options {

@@ -11,8 +11,13 @@ use super::{
 
 /// Parses the arguments of the process, and runs their command to its end.
 pub fn main() -> ExitCode {
-    let mut program = Cli::command();
     let mut words = Vec::from_iter(std::env::args_os());
+    if words.get(1).is_some_and(|word| word == "connect") {
+        // Huge pages would multiply the little memory that a connector needs, beginning with that of the parser.
+        let _ = nix::sys::prctl::set_thp_disable(true);
+    }
+
+    let mut program = Cli::command();
     match words.get(1).and_then(|word| program.find_subcommand(word)) {
         Some(_) => verbs::translate(&program, &mut words),
         None => program = help::with_grouped_help(program),
