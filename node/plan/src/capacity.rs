@@ -24,7 +24,7 @@ pub(crate) const CALCULATOR: Calculator = Calculator {
         number("node_cores", Count, "8", (1.0, 128.0), "The cores of a node"),
         number("node_gbits", Count, "10", (1.0, 400.0), "The Gbit/s of a node"),
         number("utilisation", Percent, "60", (10.0, 100.0), "The highest use of a node's cores and network"),
-        // These two are over twice a hit over TLS and a stored miss in docs/performance.md, which leaves room for slower cores.
+        // These two are over twice a hit over TLS and a stored miss in the package of 0.4.0. A slow core or build needs more.
         number("hit_cpu", Millis, "0.036", (0.005, 0.5), "The CPU time of a hit"),
         number("miss_cpu", Millis, "0.26", (0.02, 2.0), "The CPU time of a miss"),
     ],
