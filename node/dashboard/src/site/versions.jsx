@@ -76,16 +76,16 @@ export function History({ name, site }) {
 }
 
 const ACTIONS = {
-  file: 'taken from the nodes’ files',
-  delete: 'deleted',
-  reset: 'returned to the nodes’ files',
-  promote: 'promoted',
+  file: 'Taken from the nodes’ files',
+  delete: 'Deleted',
+  reset: 'Returned to the nodes’ files',
+  promote: 'Promoted',
 };
 
 /** What a version of a site or of a setting has changed. */
 export function changeOf({ action, restores, summary }) {
-  const how = action === 'rollback' ? `rolled back to version ${restores}` : ACTIONS[action];
-  return sentence([how, summary].filter(Boolean).join(': ') || 'saved');
+  const how = action === 'rollback' ? `Rolled back to version ${restores}` : ACTIONS[action];
+  return sentence([how, summary].filter(Boolean).join(': ') || 'Saved');
 }
 
 export function Staged({ staged, mayEnd }) {
