@@ -29,7 +29,7 @@ use starling_edge::{
     Service,
     types::{Request, RequestBody, Response, Scheme},
 };
-use starling_origin::reach::{Claims, Directory, Reach, Server, names_client};
+use starling_origin::reach::{Directory, Reach, Server, names_client};
 use starling_proto::{
     FieldList,
     cache::{fields, key},
@@ -117,13 +117,7 @@ impl Outbound {
 
     /// Returns clients that stay within the service's grant, and makes the request truthful about its visitor.
     async fn confine(&self, service: &Service, request: &mut Request) -> Result<Clients, String> {
-        let settings = &service.settings;
-        let implied = || Reach::new(&service.name, &settings.named_servers(), Claims::new(), &self.directory);
-        let reach = settings
-            .reach
-            .clone()
-            .unwrap_or_else(implied)
-            .with_open_networks(Arc::clone(&self.open_networks));
+        let reach = service.reach.clone().with_open_networks(Arc::clone(&self.open_networks));
         let server =
             Server::of_authority(&request.authority, if request.scheme == Scheme::Https { 443 } else { 80 });
         if reach.names(&server) {

@@ -3,9 +3,9 @@
 //! The newest idle connection is used first, because its congestion window is still open, and so that the others expire.
 
 use super::{
-    BoxError,
+    Access, BoxError, ServiceConnectors,
     addresses::Addresses,
-    connector::{Connectors, Opened, Wanted},
+    connector::{Opened, Wanted},
     dial::Dialer,
     error::FetchErrorKind,
     exchange::Connection,
@@ -27,7 +27,7 @@ use std::{
     collections::{HashMap, VecDeque},
     io,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -70,8 +70,7 @@ enum Need {
 pub(super) struct Connections {
     pub(super) place: OriginUrl,
     pub(super) dialer: Dialer,
-    /// The service in whose name it uses a connector.
-    pub(super) connectors: OnceLock<(String, Connectors)>,
+    connectors: Option<ServiceConnectors>,
     tls: Option<Tls>,
     idle: Mutex<VecDeque<Box<Http1>>>,
     shared: Mutex<Vec<Arc<Shared>>>,
@@ -103,6 +102,7 @@ impl Connections {
         place: OriginUrl,
         tls: Option<Tls>,
         settings: &PoolSettings,
+        access: Access,
         tasks: TaskTracker,
         counters: Arc<Counters>,
     ) -> Self {
@@ -112,8 +112,8 @@ impl Connections {
             warm_connections: settings.warm_connections.unwrap_or(usize::from(!place.is_local())),
             last_kept: Mutex::default(),
             place,
-            dialer: Dialer::new(addresses),
-            connectors: OnceLock::new(),
+            dialer: Dialer::new(addresses, access.reach),
+            connectors: access.connectors,
             tls,
             idle: Mutex::default(),
             shared: Mutex::default(),
@@ -363,12 +363,12 @@ impl Connections {
         let Some(scheme) = self.place.scheme_behind else {
             return Ok((Box::new(self.dialer.dial().await?), None));
         };
-        let Some((service, connectors)) = self.connectors.get() else {
+        let Some(ServiceConnectors { service, connectors }) = &self.connectors else {
             return Err(io::Error::other("only the definition of one service can name a connector"));
         };
         let wanted = Wanted {
             connector: self.place.host.clone(),
-            service: service.clone(),
+            service: service.to_string(),
             scheme: scheme.to_owned(),
         };
         let Opened { carrier, target, retired } = connectors.open(wanted).await?;

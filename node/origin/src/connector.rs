@@ -64,7 +64,7 @@ pub struct TargetDialer(Dialer);
 impl TargetDialer {
     pub fn new(host: &str, port: u16) -> Self {
         const TTL_MAX: Duration = Duration::from_secs(60);
-        Self(Dialer::new(Addresses::new(host, port, TTL_MAX, TaskTracker::new())))
+        Self(Dialer::new(Addresses::new(host, port, TTL_MAX, TaskTracker::new()), None))
     }
 
     /// The caller bounds the time.

@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
     pin::pin,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -25,14 +25,14 @@ const DOUBT_AFTER: Duration = Duration::from_secs(1);
 /// Connects to one name.
 pub(super) struct Dialer {
     pub(super) addresses: Arc<Addresses>,
-    /// It is unset where administrators have named all servers.
-    pub(super) reach: OnceLock<Reach>,
+    /// It is `None` where administrators have named all servers.
+    reach: Option<Reach>,
     dialed: AtomicUsize,
 }
 
 impl Dialer {
-    pub(super) fn new(addresses: Arc<Addresses>) -> Self {
-        Self { addresses, reach: OnceLock::new(), dialed: AtomicUsize::new(0) }
+    pub(super) fn new(addresses: Arc<Addresses>, reach: Option<Reach>) -> Self {
+        Self { addresses, reach, dialed: AtomicUsize::new(0) }
     }
 
     /// Connects to the first address that answers. The caller bounds the time.
@@ -53,7 +53,7 @@ impl Dialer {
     }
 
     async fn connect_to(&self, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-        let admitted = match self.reach.get() {
+        let admitted = match &self.reach {
             Some(reach) => {
                 reach.admit(&self.addresses.server(), addresses).await.map_err(io::Error::other)?
             }
@@ -137,7 +137,7 @@ mod tests {
     async fn connections_are_spread_over_the_addresses_of_a_name() {
         let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("bound"));
         let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("bound"));
-        let dialer = Dialer::new(Addresses::with_known("replicas", 0, &addresses));
+        let dialer = Dialer::new(Addresses::with_known("replicas", 0, &addresses), None);
         let mut reached = Vec::new();
         for _ in addresses {
             reached.push(dialer.dial().await.expect("connected").peer_addr().expect("connected"));
@@ -150,7 +150,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let port = listener.local_addr().expect("bound").port();
         // `localhost` may resolve to both families; only one listens.
-        Dialer::new(Addresses::with_known("localhost", port, &[])).dial().await.expect("connected");
+        Dialer::new(Addresses::with_known("localhost", port, &[]), None).dial().await.expect("connected");
     }
 
     #[tokio::test]
@@ -158,7 +158,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("bound");
         // This name fails without a DNS query.
-        let dialer = Dialer::new(Addresses::with_known("no\0name", address.port(), &[address]));
+        let dialer = Dialer::new(Addresses::with_known("no\0name", address.port(), &[address]), None);
         dialer.addresses.doubt().await;
         dialer.dial().await.expect("connected");
     }
@@ -168,14 +168,17 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let port = listener.local_addr().expect("bound").port();
         let former = SocketAddr::from(([127, 0, 0, 2], port));
-        Dialer::new(Addresses::with_known("localhost", port, &[former])).dial().await.expect("connected");
+        Dialer::new(Addresses::with_known("localhost", port, &[former]), None)
+            .dial()
+            .await
+            .expect("connected");
     }
 
     #[tokio::test]
     async fn nobody_there_is_an_error() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
         let address = listener.local_addr().expect("bound");
-        let dialer = Dialer::new(Addresses::with_known("127.0.0.1", address.port(), &[address]));
+        let dialer = Dialer::new(Addresses::with_known("127.0.0.1", address.port(), &[address]), None);
         drop(listener);
         assert_eq!(
             dialer.dial().await.map(drop).map_err(|e| e.kind()),

@@ -46,6 +46,7 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod access;
 mod addresses;
 mod breaker;
 mod budget;
@@ -87,6 +88,7 @@ pub mod visitor;
 mod whereabouts;
 mod window;
 
+pub use access::{Access, ServiceConnectors};
 pub use error::{BadResponse, FetchError, FetchErrorKind, PoolError};
 pub use maps::{Request, Response};
 pub use metrics::{Usage, UsageMeter};

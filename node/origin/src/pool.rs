@@ -1,10 +1,10 @@
 //! The pool of a service's origins.
 
 use super::{
+    access::Access,
     breaker::{Breaker, Circuit},
     budget::Budget,
     connections::Connections,
-    connector::Connectors,
     error::{FetchError, FetchErrorKind, PoolError},
     exchange::SendState,
     health_check::{self, HealthState},
@@ -14,7 +14,6 @@ use super::{
     owner::Owner,
     paused::Downloads,
     queue::FairQueue,
-    reach::Reach,
     redirects::Redirects,
     request::{Request, empty, take_in},
     response::Response,
@@ -90,9 +89,15 @@ pub struct OriginHealth {
 }
 
 impl Pool {
-    /// Creates the pool without connecting.
+    /// Creates a pool that no grant confines, without connecting.
     #[doc(hidden)]
     pub fn build(settings: PoolSettings) -> Result<Pool, PoolError> {
+        Self::with_access(settings, &Access::default())
+    }
+
+    /// Creates the pool without connecting.
+    #[doc(hidden)]
+    pub fn with_access(settings: PoolSettings, access: &Access) -> Result<Pool, PoolError> {
         let host_header = match &settings.host_header {
             Some(text) => Some(target::host(text).ok_or_else(|| PoolError::HostHeader(text.clone()))?),
             None => None,
@@ -123,7 +128,14 @@ impl Pool {
                 breaker: Mutex::new(Breaker::new(settings.breaker_failures, settings.breaker_open)),
                 health_state: Mutex::new(HealthState::default()),
                 last_error: LastError::default(),
-                connections: Connections::new(place, tls, &settings, tasks.clone(), counters.clone()),
+                connections: Connections::new(
+                    place,
+                    tls,
+                    &settings,
+                    access.clone(),
+                    tasks.clone(),
+                    counters.clone(),
+                ),
                 counters,
                 head_timeout: settings.head_timeout,
                 body_idle_timeout: settings.body_idle_timeout,
@@ -133,7 +145,7 @@ impl Pool {
             }));
         }
         let budget = Mutex::new(Budget::new(settings.retry_percent));
-        let redirects = Redirects::of(&settings);
+        let redirects = Redirects::of(&settings, access.reach.clone());
         let is_remote =
             !members.is_empty() && members.iter().all(|member| !member.connections.place.is_local());
         Ok(Pool(Arc::new(Inner {
@@ -231,25 +243,6 @@ impl Pool {
     pub fn count_in(&self, meter: &super::UsageMeter) {
         for member in &self.0.members {
             *member.counters.meter.lock() = Some(Arc::clone(meter));
-        }
-    }
-
-    /// Lets it reach the connectors that serve this service. Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn use_connectors(&self, service: &str, connectors: &Connectors) {
-        for member in self.0.members.iter().filter(|member| member.connections.place.is_connector()) {
-            member.connections.connectors.get_or_init(|| (service.to_owned(), connectors.clone()));
-        }
-    }
-
-    /// Lets it connect only where a grant allows, also after a redirect. Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn confine(&self, reach: &Reach) {
-        for member in &self.0.members {
-            member.connections.dialer.reach.get_or_init(|| reach.clone());
-        }
-        if let Some(redirects) = &self.0.redirects {
-            redirects.reach.get_or_init(|| reach.clone());
         }
     }
 

@@ -1,10 +1,6 @@
 //! Follows an origin's redirects to the hosts that the operator has listed.
 
-use std::{
-    collections::VecDeque,
-    net::IpAddr,
-    sync::{Arc, OnceLock},
-};
+use std::{collections::VecDeque, net::IpAddr, sync::Arc};
 
 use http::{HeaderName, Method, StatusCode, Uri, header};
 use parking_lot::Mutex;
@@ -14,7 +10,7 @@ use starling_proto::{
 };
 
 use super::{
-    FetchError, OriginSettings, Pool, PoolSettings, Whereabouts,
+    Access, FetchError, OriginSettings, Pool, PoolSettings, Whereabouts,
     parsed::{Request, Response},
     reach::Reach,
 };
@@ -52,7 +48,7 @@ const SENT_ON: [HeaderName; 9] = [
 
 pub(super) struct Redirects {
     settings: PoolSettings,
-    pub(super) reach: OnceLock<Reach>,
+    reach: Option<Reach>,
     /// By scheme and authority, the oldest first.
     pools: Mutex<VecDeque<(String, Pool)>>,
 }
@@ -87,10 +83,10 @@ struct Hop {
 }
 
 impl Redirects {
-    pub(super) fn of(settings: &PoolSettings) -> Option<Self> {
+    pub(super) fn of(settings: &PoolSettings, reach: Option<Reach>) -> Option<Self> {
         settings.follows_redirects().then(|| Self {
             settings: settings.clone(),
-            reach: OnceLock::new(),
+            reach,
             pools: Mutex::default(),
         })
     }
@@ -152,10 +148,8 @@ impl Redirects {
             tls_verify: self.settings.tls_verify,
             ..PoolSettings::default()
         };
-        let pool = Pool::build(settings).ok()?;
-        if let Some(reach) = self.reach.get() {
-            pool.confine(reach);
-        }
+        let access = Access { reach: self.reach.clone(), connectors: None };
+        let pool = Pool::with_access(settings, &access).ok()?;
         if pools.len() == POOLS_MAX {
             pools.pop_front();
         }

@@ -6,7 +6,7 @@ use http::Uri;
 use starling_base::pem;
 use starling_proto::settings::{Format, Section, formats};
 
-use super::{connector, redirects, relocate::LocationPair, s3::S3Credentials};
+use super::{connector, redirects, relocate::LocationPair, s3::S3Credentials, target::OriginUrl};
 
 const ORIGIN: &str =
     "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`";
@@ -190,7 +190,7 @@ impl PoolSettings {
         section.needs("origin.client_key", "origin.client_cert", "`client_cert` is missing");
         section.needs("origin.client_cert", "origin.client_key", "`client_key` is missing");
         let has_h2c =
-            self.origins.iter().any(|origin| origin.url.trim_start_matches("connector+").starts_with("h2c:"));
+            self.origins.iter().any(|origin| OriginUrl::parse(&origin.url).is_ok_and(|url| url.is_h2c));
         if has_h2c && self.http_version == HttpVersion::Http1 {
             section
                 .problem("origin.http_version", "found \"1.1\", but `h2c://` means HTTP/2: write `http://`");

@@ -10,7 +10,6 @@ pub mod content {
     pub mod replace;
     pub mod settings;
 }
-mod connectors;
 mod devices;
 pub mod error_page;
 pub mod forward;

@@ -6,8 +6,10 @@
 use std::{collections::HashSet, sync::Arc};
 
 use http::Method;
-use starling_origin::reach::Directory;
-use starling_origin::{Pool, PoolError, PoolSettings};
+use starling_origin::{
+    Access, Pool, PoolError, PoolSettings, ServiceConnectors,
+    reach::{Claims, Directory, Reach},
+};
 use starling_proto::{Authority, CowMap, UrlParts};
 
 use super::{
@@ -26,6 +28,8 @@ pub struct Service {
     /// Its name, as objects carry it.
     pub name: Arc<str>,
     pub pool: Pool,
+    /// The servers of its grant. Without a stored grant, they are those that its definition names.
+    pub reach: Reach,
     /// The URL of an origin has a path.
     pub(crate) has_origin_prefix: bool,
     /// It has neither origins nor a bucket.
@@ -132,11 +136,11 @@ impl Service {
         settings: Arc<ServiceSettings>,
         known: Option<&Self>,
         counted: CounterSlot,
-        shared: &Arc<RuleSet>,
+        table: &Services,
     ) -> Result<Self, ServicesError> {
         let before = known.map(|known| known.unstaged.as_deref().unwrap_or(known));
         let unstaged = settings.staged.as_ref().map(|staged| {
-            Self::set_up(Arc::clone(&staged.unstaged), before, counted.clone(), shared).map(Arc::new)
+            Self::set_up(Arc::clone(&staged.unstaged), before, counted.clone(), table).map(Arc::new)
         });
         // The failures of a staged definition must not open the breakers of the other one.
         let known = match &settings.staged {
@@ -148,9 +152,15 @@ impl Service {
         // Connections that another grant has admitted must not be used again.
         let known = known.filter(|known| known.settings.reach == settings.reach);
         let failed = |source| ServicesError::Pool { service: settings.name.clone(), source };
+        let connectors = ServiceConnectors {
+            service: settings.name.as_str().into(),
+            connectors: table.connectors.clone(),
+        };
+        let access = Access { reach: settings.reach.clone(), connectors: Some(connectors) };
+        let build = |wanted: &PoolSettings| Pool::with_access(wanted.clone(), &access);
         let own = match known {
             Some(known) if known.settings.pool == settings.pool => known.pool.clone(),
-            _ => Pool::build(settings.pool.clone()).map_err(failed)?,
+            _ => build(&settings.pool).map_err(failed)?,
         };
         // Written rules share equal pools. A route has its own, which its metrics name.
         let mut written = vec![(settings.pool.clone(), own.clone())];
@@ -163,19 +173,19 @@ impl Service {
             let same = earlier.find(|one| {
                 one.settings.pool == *wanted && (!is_route || one.route.as_deref() == Some(rule.name()))
             });
-            let pool = same.map_or_else(|| Pool::build(wanted.clone()), |same| Ok(same.pool.clone()))?;
+            let pool = same.map_or_else(|| build(wanted), |same| Ok(same.pool.clone()))?;
             written.push((wanted.clone(), pool.clone()));
             Ok(pool)
         };
         let rules = starling_base::memory::patterns::accepted(|| implied::all(&settings))
             .map_err(|why| ServicesError::Rule { service: settings.name.clone(), why })?;
-        let rules =
-            Rules::new(Arc::clone(shared), RuleSet::compile(&settings.name, rules, pool).map_err(failed)?);
-        let mut service = Self::new(settings, own, Arc::new(rules), counted);
-        if let Some(reach) = &service.settings.reach {
-            service.pool.confine(reach);
-            service.rules.own().confine(reach);
-        }
+        let rules = RuleSet::compile(&settings.name, rules, &access, pool).map_err(failed)?;
+        let rules = Rules::new(Arc::clone(&table.shared.0), rules);
+
+        let reach = access.reach.unwrap_or_else(|| {
+            Reach::new(&settings.name, &settings.named_servers(), Claims::new(), &table.directory)
+        });
+        let mut service = Self::new(settings, own, Arc::new(rules), counted, reach);
         service.unstaged = unstaged.transpose()?;
         for (position, compiled) in Arc::clone(&service.rules).iter() {
             if compiled
@@ -195,6 +205,7 @@ impl Service {
         pool: Pool,
         rules: Arc<Rules>,
         counted: CounterSlot,
+        reach: Reach,
     ) -> Self {
         let pools =
             || rules.iter().filter_map(|(_, compiled)| compiled.rule.pool.as_ref()).chain([&settings.pool]);
@@ -217,6 +228,7 @@ impl Service {
             probes: settings.steering.as_ref().map(|steering| steering.probes()).unwrap_or_default(),
             settings,
             pool,
+            reach,
             route: None,
             is_immutable: false,
             decodes: None,
@@ -263,7 +275,8 @@ impl Services {
         let shared = wanted.extract_if(.., |settings| settings.name == ALL).last();
         if shared != self.shared.1 && (shared.is_some() || replaced.iter().any(|name| name == ALL)) {
             let rules = shared.iter().flat_map(|settings| settings.rules.iter().cloned());
-            match RuleSet::compile(ALL, rules, |_, pool| Pool::build(pool.clone())) {
+            // These rules belong to no service, so they have neither a grant nor connectors.
+            match RuleSet::compile(ALL, rules, &Access::default(), |_, pool| Pool::build(pool.clone())) {
                 Ok(set) => services.shared = (Arc::new(set), shared),
                 Err(source) => errors.push(ServicesError::Pool { service: ALL.to_owned(), source }),
             }
@@ -294,9 +307,7 @@ impl Services {
                         }
                         _ => services.others.clone(),
                     };
-                    Service::set_up(settings, known.map(|known| &**known), counted, &services.shared.0)
-                        .inspect(|service| service.use_connectors(&self.connectors))
-                        .map(Arc::new)
+                    Service::set_up(settings, known.map(|known| &**known), counted, &services).map(Arc::new)
                 }
             };
             let service = match (service, known) {

@@ -13,7 +13,7 @@ use std::{
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
 use starling_base::tasks::Tasks;
 use starling_origin::{
-    HealthSettings, OriginSettings, Pool, PoolSettings, Request, RequestBody, reach::Reach,
+    Access, HealthSettings, OriginSettings, Pool, PoolSettings, Request, RequestBody, reach::Reach,
 };
 use starling_proto::traffic::{Fitness, PopReport};
 use starling_rum::{Audience, Measured, Scope, Speeds};
@@ -212,12 +212,9 @@ impl Check {
 
 fn pool_of(url: &str, health: Option<HealthSettings>, reach: Option<&Reach>) -> Result<Pool, String> {
     let origins = vec![OriginSettings { url: url.to_owned(), ..OriginSettings::default() }];
-    let pool = Pool::build(PoolSettings { origins, health, ..PoolSettings::default() })
-        .map_err(|error| error.to_string())?;
-    if let Some(reach) = reach {
-        pool.confine(reach);
-    }
-    Ok(pool)
+    let access = Access { reach: reach.cloned(), connectors: None };
+    Pool::with_access(PoolSettings { origins, health, ..PoolSettings::default() }, &access)
+        .map_err(|error| error.to_string())
 }
 
 /// Whether one request like a health check gets a good status. It is `None` without an answer.

@@ -89,6 +89,7 @@ impl Service {
             pool,
             Arc::clone(&self.successor.rules),
             self.successor.counted.clone(),
+            self.successor.reach.clone(),
         );
         routed.route = name;
         Some(Arc::new(Arc::new(routed).into()))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
 use quick_cache::sync::Cache;
-use starling_origin::{Pool, PoolError};
+use starling_origin::{Access, Pool, PoolError};
 use starling_rules::{
     Condition, Expression,
     facts::{Fact, Pairs},
@@ -100,6 +100,7 @@ impl Compiled {
         rule: Arc<Rule>,
         (id, counter): (u64, u64),
         pool: Option<Pool>,
+        access: &Access,
         earlier: &mut Earlier,
     ) -> Result<Self, PoolError> {
         if earlier.source != Some(rule.source) {
@@ -214,7 +215,9 @@ impl Compiled {
             authenticator: rule
                 .forward_auth
                 .as_ref()
-                .map(|auth| Pool::build(auth.pool.clone()))
+                .map(|auth| {
+                    Pool::with_access(auth.pool.clone(), &access.for_authenticator(&auth.url.to_string()))
+                })
                 .transpose()?,
             credentials: rule.basic_auth.as_ref().map(|_| Box::new(Cache::new(CREDENTIALS_MAX))),
             rule,

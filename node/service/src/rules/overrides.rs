@@ -172,8 +172,13 @@ impl Service {
         if !settings.tags.is_empty() && !settings.policy.tag_headers.contains(&SURROGATE_KEY) {
             settings.policy.tag_headers.push(SURROGATE_KEY);
         }
-        let derived =
-            Self::new(Arc::new(settings), pool.clone(), Arc::clone(&self.rules), self.counted.clone());
+        let derived = Self::new(
+            Arc::new(settings),
+            pool.clone(),
+            Arc::clone(&self.rules),
+            self.counted.clone(),
+            self.reach.clone(),
+        );
         let is_immutable =
             parts.iter().any(|part| part.is_lifetime && self.rules.get(part.position).rule.immutable);
         Arc::new(Self {

@@ -10,7 +10,7 @@ use std::{
 
 use http::HeaderName;
 use starling_base::per_core::PerCore;
-use starling_origin::{Pool, PoolError, PoolSettings, reach::Reach};
+use starling_origin::{Access, Pool, PoolError, PoolSettings};
 use starling_proto::FieldList;
 use starling_rules::{
     Expression,
@@ -82,29 +82,11 @@ pub struct RuleSet {
 }
 
 impl RuleSet {
-    /// Lets the origins and authenticators of its rules connect only where a grant allows.
-    pub(crate) fn confine(&self, reach: &Reach) {
-        for compiled in &self.rules {
-            if let Some(pool) = &compiled.pool {
-                pool.confine(reach);
-            }
-            if let (Some(pool), Some(auth)) = (&compiled.authenticator, &compiled.rule.forward_auth)
-                && !reach.names_auth_url(&auth.url.to_string())
-            {
-                pool.confine(reach);
-            }
-        }
-    }
-
-    /// The origins and authenticators of its rules.
-    pub(crate) fn pools(&self) -> impl Iterator<Item = &Pool> {
-        self.rules.iter().flat_map(|compiled| compiled.pool.iter().chain(&compiled.authenticator))
-    }
-
-    /// `pool` supplies the origins of a rule.
+    /// `pool` supplies the origins of a rule, and `access` is for its authenticator.
     pub fn compile(
         service: &str,
         rules: impl IntoIterator<Item = Arc<Rule>>,
+        access: &Access,
         mut pool: impl FnMut(&Rule, &PoolSettings) -> Result<Pool, PoolError>,
     ) -> Result<Self, PoolError> {
         let (mut set, of_service) = (Self::default(), mix(0, service.as_bytes()));
@@ -128,7 +110,7 @@ impl RuleSet {
                 mix(counter, &limit.per.to_be_bytes())
             });
             let pool = rule.pool.as_ref().map(|settings| pool(&rule, settings)).transpose()?;
-            set.rules.push(Compiled::new(rule, (id, counter), pool, &mut earlier)?);
+            set.rules.push(Compiled::new(rule, (id, counter), pool, access, &mut earlier)?);
         }
         Ok(set)
     }

@@ -1,0 +1,30 @@
+//! What a pool may connect to.
+
+use std::sync::Arc;
+
+use super::{connector::Connectors, reach::Reach};
+
+/// The default reaches every address, and no connector.
+#[derive(Clone, Default)]
+pub struct Access {
+    /// The grant that judges each connection, also after a redirect. It is `None` where administrators have named all servers.
+    pub reach: Option<Reach>,
+    pub connectors: Option<ServiceConnectors>,
+}
+
+/// The node's connectors, and the service in whose name a pool uses them.
+#[derive(Clone)]
+pub struct ServiceConnectors {
+    pub service: Arc<str>,
+    pub connectors: Connectors,
+}
+
+impl Access {
+    /// The access of the server of `forward_auth`. A URL that the grant names is reached wherever it is.
+    pub fn for_authenticator(&self, url: &str) -> Self {
+        Self {
+            reach: self.reach.clone().filter(|reach| !reach.names_auth_url(url)),
+            connectors: self.connectors.clone(),
+        }
+    }
+}
