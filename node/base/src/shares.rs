@@ -7,6 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::purge::{Catalog, kinds::GRANT};
 
+use crate::grant_format;
+
 /// A share raises a warning when this much of it is used.
 const WARN_PERCENT: u128 = 80;
 
@@ -42,16 +44,12 @@ impl Shares {
     /// Reads the shares from the grant of a service, which need not have one.
     pub fn of(catalog: &Catalog, service: &str) -> Self {
         #[derive(Deserialize)]
-        struct Grant {
-            parts: Parts,
-        }
-        #[derive(Deserialize)]
         struct Parts {
             shares: Shares,
         }
 
-        let grant = catalog.value(GRANT.name, service).and_then(|text| serde_json::from_str(text).ok());
-        grant.map_or_else(Self::default, |Grant { parts }| parts.shares)
+        let grant = catalog.value(GRANT.name, service).and_then(grant_format::decode);
+        grant.map_or_else(Self::default, |Parts { shares }| shares)
     }
 }
 

@@ -5,12 +5,11 @@
 
 use std::{fmt, str::FromStr};
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize};
+use starling_base::token_text::{self, Unreadable};
 use starling_proto::{
     NodeId, UnixMs,
-    codec::{Codec, Trailing},
     purge::{Catalog, kinds::CONNECTOR},
 };
 
@@ -18,7 +17,6 @@ pub const CONNECTORS_MAX: usize = 4_096;
 
 const RECORD_VERSION: u8 = 1;
 const PREFIX: &str = "starling-connector-";
-const CODEC: Codec<{ 16 << 10 }> = Codec { version: 1, bytes_max: 4 << 10, trailing: Trailing::Skipped };
 
 /// The value of a record, in JSON. The record's key is the connector's name, and its deletion revokes the token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,22 +107,19 @@ impl Token {
 
 impl fmt::Display for Token {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = CODEC.encode(self).map_err(|_| fmt::Error)?;
-        write!(out, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+        token_text::write(out, PREFIX, self)
     }
 }
 
 impl FromStr for Token {
     type Err = TokenError;
 
-    /// Ignores white space, since a terminal or a mail program may have broken the line.
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        let text: String = text.split_whitespace().collect();
-        let encoded = text.strip_prefix(PREFIX).ok_or(TokenError::Prefix)?;
-        let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| TokenError::Damaged)?;
-        CODEC
-            .decode(&bytes)
-            .map_err(|error| if CODEC.is_later(&error) { TokenError::Later } else { TokenError::Damaged })
+        token_text::parse(PREFIX, text).map_err(|error| match error {
+            Unreadable::OtherKind => TokenError::Prefix,
+            Unreadable::Damaged => TokenError::Damaged,
+            Unreadable::LaterRelease => TokenError::Later,
+        })
     }
 }
 

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
+use starling_base::grant_format;
 use starling_edge::ServiceSettings;
 use starling_origin::reach::{Claims, Directory, Nodes, Reach, Reserved, Server};
 use starling_proto::{
@@ -18,8 +19,6 @@ use starling_proto::{
 use tokio::sync::watch;
 
 pub use starling_base::shares::Shares;
-
-const FORMAT: u32 = 1;
 
 /// Each field merges by itself after a partition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,12 +36,6 @@ pub struct GrantRecord {
     pub claims: Claims,
     #[serde(skip_serializing_if = "are_default")]
     pub shares: Shares,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    version: u32,
-    parts: GrantRecord,
 }
 
 /// A part of a grant that follows the definitions of administrators.
@@ -86,7 +79,7 @@ impl GrantRecord {
         if self == Self::default() {
             return None;
         }
-        Some(serde_json::to_string(&Stored { version: FORMAT, parts: self }).expect("all keys are texts"))
+        Some(grant_format::encode(&self))
     }
 
     pub fn stored(&mut self, right: Right) -> &mut Option<BTreeSet<String>> {
@@ -100,7 +93,7 @@ impl GrantRecord {
 
     /// A record that this release cannot read grants nothing, since an editor may have written the definition.
     fn decode(text: &str) -> Self {
-        if let Ok(Stored { version: FORMAT, parts }) = serde_json::from_str(text) {
+        if let Some(parts) = grant_format::decode(text) {
             return parts;
         }
         let mut record = Self::default();

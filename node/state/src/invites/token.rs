@@ -2,15 +2,11 @@
 
 use std::{fmt, str::FromStr};
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
-use starling_proto::{
-    NodeId,
-    codec::{Codec, Trailing},
-};
+use starling_base::token_text::{self, Unreadable};
+use starling_proto::NodeId;
 
 const PREFIX: &str = "starling-invite-";
-const CODEC: Codec<{ 16 << 10 }> = Codec { version: 1, bytes_max: 4 << 10, trailing: Trailing::Skipped };
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InviteToken {
@@ -34,21 +30,18 @@ pub enum TokenError {
 
 impl fmt::Display for InviteToken {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = CODEC.encode(self).map_err(|_| fmt::Error)?;
-        write!(out, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+        token_text::write(out, PREFIX, self)
     }
 }
 
 impl FromStr for InviteToken {
     type Err = TokenError;
 
-    /// Ignores white space, since a terminal or a mail program may have broken the line.
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        let text: String = text.split_whitespace().collect();
-        let encoded = text.strip_prefix(PREFIX).ok_or(TokenError::Prefix)?;
-        let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| TokenError::Damaged)?;
-        CODEC
-            .decode(&bytes)
-            .map_err(|error| if CODEC.is_later(&error) { TokenError::Later } else { TokenError::Damaged })
+        token_text::parse(PREFIX, text).map_err(|error| match error {
+            Unreadable::OtherKind => TokenError::Prefix,
+            Unreadable::Damaged => TokenError::Damaged,
+            Unreadable::LaterRelease => TokenError::Later,
+        })
     }
 }
