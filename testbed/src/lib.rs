@@ -2,6 +2,7 @@
 
 mod aliases;
 pub mod anycast;
+pub mod authenticator;
 pub mod chaos;
 pub mod cli;
 pub mod client;

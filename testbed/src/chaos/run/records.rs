@@ -1,6 +1,5 @@
 //! The workload of records. In each round of a kind, two nodes create an item each, and a third deletes an older one.
 
-mod authenticator;
 mod kinds;
 
 use std::{

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::authenticator::{self, Authenticator};
 use crate::{
+    authenticator::{self, Authenticator},
     chaos::run::mesh::Target,
     client::{Client, HttpRequest, HttpResponse},
 };
@@ -412,7 +412,7 @@ impl Api<'_> {
     }
 
     async fn use_passkey(self, name: &str) -> Result<Value> {
-        let device = Authenticator::new()?;
+        let device = Authenticator::random();
         let invitation = self.call(Method::POST, "team", json!({ "name": name, "role": "admin" })).await?;
         let first = self.post_from_browser(None, "session", json!({ "code": invitation["code"] })).await?;
         let first = first["token"].as_str();
