@@ -90,7 +90,11 @@ type Names = BTreeSet<String>;
 
 impl Change {
     async fn apply(self, combine: fn(&Names, &Names) -> Result<Names, String>) -> Result<u8, ClientError> {
-        let grant = self.target.read().await?;
+        let grant = match self.target.read().await {
+            // An editor can create a service only after it has a grant. The node warns that there is none yet.
+            Err(ClientError::Refused { code, .. }) if code == "no-service" => ServiceGrant::default(),
+            answer => answer?,
+        };
         let Entries { domain, server, origin_host, list } = self.entries;
         let mut body = json!({});
         for (right, named) in Right::ALL.into_iter().zip([domain, server, origin_host, list]) {

@@ -153,3 +153,19 @@ async fn the_viewers_of_one_service_leave_live_logs_for_others() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn an_editor_creates_a_service_once_it_has_a_grant() {
+    let node = Node::builder().toml(SITES).start().await;
+    let editor = bearer(&node, "edit", "blog").await;
+    let create = || {
+        let request = Request::new("PUT", "/v1/services/blog").header("content-type", "application/toml");
+        send(
+            node.admin(),
+            request.header("authorization", &editor).body("hosts = ['blog.test']\nbucket = {}"),
+        )
+    };
+    create().await.expect_status(403);
+    command(&node, &["grants", "add", "blog", "--domain", "blog.test"]).await;
+    create().await.expect_status(201);
+}

@@ -14,7 +14,7 @@ use starling_state::{
 use crate::admin::AdminState;
 
 /// What a service and its editors may use.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceGrant {
     /// Editors may add these hosts, and upload certificates for them. A name includes its `www.`, and `*.NAME` is all below it.
     pub domains: BTreeSet<String>,
