@@ -25,9 +25,7 @@ pub(super) fn findings(
     for service in services.sorted().filter(|one| has_https && !one.https_only && is_chosen(&one.name)) {
         let lacking = service.hosts.iter().filter(|host| *host != "*" && node.certificates[0].lacks(host));
         findings.extend(
-            lacking.map(|host| {
-                Finding::warning("certificates", format!("no certificate is for {host}"), CERTIFY)
-            }),
+            lacking.map(|host| Finding::warning("certificates", Finding::without_certificate(host), CERTIFY)),
         );
     }
     // The roster reports the same, but only after some seconds.

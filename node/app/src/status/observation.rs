@@ -50,6 +50,8 @@ fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation
     let mut seen = Observation::default();
     let age = |ms: u64| (ms > 0).then(|| unix_ms().saturating_sub(ms));
     let service_counters: std::collections::HashMap<_, _> = services.service_counters().collect();
+    // The other origins of a service show whether it has any left.
+    let watched = BTreeSet::from_iter(watched.iter().map(|(service, _)| service.as_str()));
     for service in services.iter() {
         let mut traffic = Traffic::default();
         for (health, counters) in
@@ -64,7 +66,7 @@ fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation
                 answered_ms_ago: age(counters.answered_ms.get()),
                 problem: health.problem.as_deref().unwrap_or("its health check fails").to_owned(),
             };
-            if origin.is_failing() || watched.contains(&origin.id) {
+            if origin.is_failing() || watched.contains(&*service.name) {
                 seen.origins.push(origin);
             }
         }

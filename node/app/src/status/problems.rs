@@ -53,9 +53,11 @@ impl Reporter {
         problems.extend(limits::diagnosis(&self.store));
         let certificates = self.certificates.iter().flat_map(Certificates::validity);
         problems.extend(certificates.filter_map(|certificate| ending_certificate(&certificate)));
-        problems.extend(self.acme.diagnosis());
+        let of_services = self.of_services();
+        problems
+            .extend(self.acme.diagnosis().into_iter().filter(|problem| !is_told_by(problem, &of_services)));
         problems.extend(self.of_lines());
-        problems.extend(self.of_services());
+        problems.extend(of_services);
         problems
     }
 
@@ -164,6 +166,12 @@ impl Collector for Reporter {
             gauge starling_problems = By("code", counts);
         }
     }
+}
+
+/// Whether a problem of the whole node only repeats that of a service, which the service's people can see too.
+fn is_told_by(problem: &Problem, of_services: &[Problem]) -> bool {
+    problem.subject.is_none()
+        && of_services.iter().any(|other| other.code == problem.code && other.remedy == problem.remedy)
 }
 
 /// The alert rule of the same name also covers nodes of earlier releases.

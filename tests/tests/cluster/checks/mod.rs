@@ -42,9 +42,10 @@ async fn doctor(node: &Node) -> (Option<i32>, Vec<String>) {
     let (code, text) = run(node, &["doctor", "--json"]).await;
     let diagnosis: Value = serde_json::from_str(&text).expect("it is JSON");
     let findings = diagnosis["findings"].as_array().expect("a list").iter();
-    // The requests that fail by an origin are the detail of its finding.
+    // The requests that another finding explains are its detail.
     let is_of_requests = |finding: &&Value| {
-        finding["check"] == "requests" || (finding["check"] == "origins" && finding["detail"].is_string())
+        finding["check"] == "requests"
+            || finding["detail"].as_str().is_some_and(|detail| detail.starts_with("http"))
     };
     let lines = findings.filter(is_of_requests).map(|finding| {
         assert_ne!(finding["remedy"], "", "{finding}");

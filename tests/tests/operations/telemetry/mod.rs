@@ -1,6 +1,7 @@
 //! Logs, traces and alerts, as their receivers get them. A [`TestOrigin`] plays each receiver.
 
 mod alerts;
+mod causes;
 mod follow;
 mod requests;
 mod shipping;

@@ -1,5 +1,6 @@
 //! `/v1/doctor`: every node examines itself, and the node that was asked compares and merges the results.
 
+mod causes;
 mod clocks;
 mod requests;
 
@@ -10,16 +11,17 @@ use std::{
 
 use axum::Json;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use starling_base::clock::unix_ms;
 use starling_link::rpc::{CallError, ask_each};
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
 };
+use starling_telemetry::causes::Fault;
 use tokio::time::{Instant, timeout_at};
 
-use self::clocks::Offset;
+use self::{causes::Faults, clocks::Offset};
 use super::{
     AdminState, Answer, Api, ApiError, Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding,
     Params, Severity, StatusReport,
@@ -43,9 +45,18 @@ pub(super) struct Parameters {
     details: bool,
 }
 
+/// A node's reply. That of an earlier release has no faults.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ExaminationReply {
+    #[serde(flatten)]
+    examination: Examination,
+    #[serde(default)]
+    faults: Faults,
+}
+
 /// The result of asking one node.
 enum Outcome {
-    Examined(Examination, Offset),
+    Examined(ExaminationReply, Offset),
     /// The node has no such checks, but may have sent its status.
     Older(Option<Box<StatusReport>>),
     Failed(String),
@@ -60,16 +71,18 @@ pub(super) async fn diagnose(
     if let Some(name) = service.as_ref().filter(|name| state.services.borrow().get(name).is_none()) {
         return Err(ApiError::field("service", format!("there is no service {name:?}")));
     }
-    let (mut diagnosis, of_requests) = tokio::join!(
+    let ((mut diagnosis, faults), mut of_requests) = tokio::join!(
         examine_all(state, service.clone(), details),
         state.check_front_pages(service.as_deref())
     );
-    requests::add(&mut diagnosis.findings, of_requests, &state.service_views());
+    let results = of_requests.as_mut().map(|report| report.results.as_mut_slice()).unwrap_or_default();
+    causes::fold(&mut diagnosis.findings, results, &faults, &state.service_views());
+    requests::add(&mut diagnosis.findings, of_requests);
     diagnosis.findings = merge(diagnosis.findings);
     Ok(Json(diagnosis))
 }
 
-async fn examine_all(state: &AdminState, service: Option<String>, details: bool) -> Diagnosis {
+async fn examine_all(state: &AdminState, service: Option<String>, details: bool) -> (Diagnosis, Faults) {
     let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
     let (view, services) = ((state.view)(), state.service_views());
     let chosen = services.sorted().filter(|one| service.as_ref().is_none_or(|name| *name == one.name));
@@ -86,6 +99,13 @@ async fn examine_all(state: &AdminState, service: Option<String>, details: bool)
         (&claim.region, &claim.pop, &claim.name)
     });
 
+    let mut faults = Faults::new();
+    for (_, outcome) in &mut outcomes {
+        if let Outcome::Examined(reply, _) = outcome {
+            faults.append(&mut reply.faults);
+        }
+    }
+
     // A host that waits for DNS has a finding already, with the steps to take. It is a failure if nobody can reach the host.
     let looked_up = hosts.count();
     let mut unresolved = BTreeSet::new();
@@ -100,7 +120,7 @@ async fn examine_all(state: &AdminState, service: Option<String>, details: bool)
     for finding in diagnosis.findings.iter_mut().filter(|finding| unresolved.contains(&finding.problem)) {
         finding.severity = Severity::Failure;
     }
-    diagnosis
+    (diagnosis, faults)
 }
 
 async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationRequest) -> Outcome {
@@ -109,9 +129,9 @@ async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationR
     }
     let sent_ms = unix_ms();
     match state.relay(id, request.clone(), NODE_TIMEOUT).await {
-        Ok(examination) => {
-            let offset = Offset::of((sent_ms, unix_ms()), examination.times_ms);
-            Outcome::Examined(examination, offset)
+        Ok(reply) => {
+            let offset = Offset::of((sent_ms, unix_ms()), reply.examination.times_ms);
+            Outcome::Examined(reply, offset)
         }
         Err(CallError::EarlierRelease) => {
             let report = state.relay(id, ReportCall {}, NODE_TIMEOUT).await;
@@ -124,10 +144,16 @@ async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationR
 
 impl NodeCall for ExaminationRequest {
     const PATH: &[&str] = &["examine"];
-    type Reply = Examination;
+    type Reply = ExaminationReply;
 
     async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
-        (state.examine)(self).await.map_err(ApiError::unavailable)
+        let examination = (state.examine)(self).await.map_err(ApiError::unavailable)?;
+        let problems = (state.diagnosis)();
+        let mut faults = Faults::from_iter(
+            problems.iter().map(|problem| (Finding::from(problem).problem, Fault::of_problem(problem))),
+        );
+        faults.retain(|problem, _| examination.findings.iter().any(|finding| finding.problem == *problem));
+        Ok(ExaminationReply { examination, faults })
     }
 }
 
@@ -152,7 +178,7 @@ fn combine(outcomes: Vec<(&Member, Outcome)>, hosts: &Hosts) -> Diagnosis {
             _ => drop(served.insert(address)),
         }
         match outcome {
-            Outcome::Examined(examination, offset) => {
+            Outcome::Examined(ExaminationReply { examination, .. }, offset) => {
                 findings.extend(examination.findings.into_iter().map(at_node));
                 served.extend(examination.addresses);
                 offsets.push((claim.name.as_str(), offset));

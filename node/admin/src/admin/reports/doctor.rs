@@ -6,6 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use starling_base::{problem::Problem, text::without_error_numbers};
+use starling_telemetry::causes::{Fault, HOST_WITHOUT_CERTIFICATE, ORIGIN_DOWN, ORIGIN_FAILED_EARLIER};
+
+const WITHOUT_CERTIFICATE: &str = "no certificate is for ";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
@@ -109,9 +112,21 @@ impl Finding {
         format!("the origin {url} of {service}")
     }
 
-    pub(crate) fn is_about_origin_of(&self, service: &str) -> bool {
-        let url = self.problem.split(' ').nth(2).unwrap_or_default();
-        self.problem.starts_with(&(Self::origin_subject(url, service) + " "))
+    /// The `problem` of a host that has no certificate. These words are a part of the protocol too.
+    #[doc(hidden)]
+    pub fn without_certificate(host: &str) -> String {
+        format!("{WITHOUT_CERTIFICATE}{host}")
+    }
+
+    /// The fault that [`Self::origin_subject`] or [`Self::without_certificate`] has named.
+    pub(crate) fn named_fault(&self) -> Option<Fault> {
+        if let Some(host) = self.problem.strip_prefix(WITHOUT_CERTIFICATE) {
+            return Some(Fault::new(HOST_WITHOUT_CERTIFICATE).with("host", host));
+        }
+        let (url, rest) = self.problem.strip_prefix("the origin ")?.split_once(" of ")?;
+        let (service, _) = rest.split_once(' ')?;
+        let code = if self.severity == Severity::Failure { ORIGIN_DOWN } else { ORIGIN_FAILED_EARLIER };
+        Some(Fault::new(code).with("service", service).with_origin(url))
     }
 
     /// A `problem` line of the status, about which nothing else is known.

@@ -1,0 +1,155 @@
+//! Which fault explains which, so that one cause gives one message in alerts and in `doctor`.
+//!
+//! The rows work like the inhibition rules of Alertmanager: a cause explains an effect if both have the row's labels, with equal
+//! values. A fault that lacks such a label explains nothing, since a repeated message does less harm than a hidden one.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use serde::{Deserialize, Serialize};
+use starling_base::problem::Problem;
+use starling_proto::UrlParts;
+
+pub const ORIGIN_DOWN: &str = "OriginDown";
+/// An origin accepts connections, but its last request failed.
+pub const ORIGIN_FAILED_EARLIER: &str = "OriginFailedEarlier";
+/// A check's request got no response from an origin.
+pub const ORIGIN_SILENT: &str = "OriginSilent";
+/// A check's request got a 5xx from an origin.
+pub const ORIGIN_ERROR: &str = "OriginError";
+pub const HOST_WITHOUT_CERTIFICATE: &str = "HostWithoutCertificate";
+pub(crate) const ERROR_RATE_HIGH: &str = "ErrorRateHigh";
+const NODE_WITHOUT_CERTIFICATE: &str = "NodeWithoutCertificate";
+const CERTIFICATE_INVALID: &str = "CertificateInvalid";
+const CERTIFICATE_MISSING: &str = "CertificateMissing";
+const CONNECTOR_AWAY: &str = "ConnectorAway";
+
+/// The label that names a service of which no origin is left. A dead spare origin explains no errors.
+pub(crate) const OUTAGE: &str = "outage";
+
+struct Row {
+    cause: &'static str,
+    effect: &'static str,
+    equal: &'static [&'static str],
+}
+
+/// The codes in lower case are results of checks. No chain of rows may lead back to its start.
+const ROWS: &[Row] = &[
+    Row { cause: CONNECTOR_AWAY, effect: ORIGIN_DOWN, equal: &["service", "connector"] },
+    Row { cause: ORIGIN_DOWN, effect: ERROR_RATE_HIGH, equal: &[OUTAGE] },
+    Row { cause: ORIGIN_DOWN, effect: ORIGIN_SILENT, equal: &["service"] },
+    Row { cause: ORIGIN_DOWN, effect: ORIGIN_ERROR, equal: &["service", "origin"] },
+    Row { cause: ORIGIN_SILENT, effect: ORIGIN_FAILED_EARLIER, equal: &["service"] },
+    Row { cause: NODE_WITHOUT_CERTIFICATE, effect: HOST_WITHOUT_CERTIFICATE, equal: &["node"] },
+    Row { cause: HOST_WITHOUT_CERTIFICATE, effect: "no-certificate", equal: &["host"] },
+    Row { cause: CERTIFICATE_MISSING, effect: "no-certificate", equal: &["service"] },
+    Row { cause: CERTIFICATE_INVALID, effect: "certificate-invalid", equal: &[] },
+    Row { cause: "ServiceInMaintenance", effect: "maintenance", equal: &["service"] },
+    Row { cause: "WafRulesMissing", effect: "waf-unavailable", equal: &["service"] },
+];
+
+/// What a message is about. The default is neither a cause nor an effect.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Fault {
+    code: String,
+    labels: BTreeMap<String, String>,
+}
+
+impl Fault {
+    pub fn new(code: &str) -> Self {
+        Self { code: code.to_owned(), labels: BTreeMap::new() }
+    }
+
+    pub fn with(mut self, label: &str, value: &str) -> Self {
+        self.labels.insert(label.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Names an origin without its path, which `doctor` keeps secret, and the connector that leads to it.
+    pub fn with_origin(self, url: &str) -> Self {
+        let Some(UrlParts { scheme, authority, .. }) = UrlParts::split(url) else {
+            return self.with("origin", url);
+        };
+        let fault = self.with("origin", authority);
+        if scheme.starts_with("connector") { fault.with("connector", authority) } else { fault }
+    }
+
+    pub fn of_problem(problem: &Problem) -> Self {
+        let code = match problem.code {
+            CERTIFICATE_MISSING if problem.subject.is_none() => NODE_WITHOUT_CERTIFICATE,
+            "CertificateExpiring" if problem.is_failure => CERTIFICATE_INVALID,
+            code => code,
+        };
+        let fault = Self::new(code).with_connector_in(&problem.text);
+        match &problem.subject {
+            Some((label, value)) => fault.with(label, value),
+            None => fault,
+        }
+    }
+
+    pub(crate) fn of_alert(labels: &BTreeMap<String, String>, summary: &str) -> Self {
+        let code = labels.get("alertname").cloned().unwrap_or_default();
+        let fault = Self { code, labels: labels.clone() }.with_connector_in(summary);
+        match labels.get("origin") {
+            Some(url) => fault.with_origin(url),
+            None => fault,
+        }
+    }
+
+    /// The subject of `ConnectorAway` is the service, and only its sentence says which connector is meant.
+    fn with_connector_in(self, text: &str) -> Self {
+        if self.code == CONNECTOR_AWAY
+            && let Some((_, rest)) = text.split_once("the connector ")
+            && let Some((name, _)) = rest.split_once(' ')
+        {
+            return self.with("connector", name);
+        }
+        self
+    }
+
+    fn values(&self, row: &Row) -> Option<Vec<String>> {
+        row.equal.iter().map(|label| self.labels.get(*label).cloned()).collect()
+    }
+}
+
+/// The faults that hold at one time. Each is known by its position in the list that was given.
+pub struct Causes {
+    faults: Vec<Fault>,
+    /// The positions of the causes, by the number of a row and the values of its labels.
+    by_row: HashMap<(usize, Vec<String>), Vec<usize>>,
+}
+
+impl Causes {
+    pub fn among(faults: Vec<Fault>) -> Self {
+        let mut by_row = HashMap::<_, Vec<_>>::new();
+        for (position, fault) in faults.iter().enumerate() {
+            for (number, row) in ROWS.iter().enumerate() {
+                if row.cause == fault.code
+                    && let Some(values) = fault.values(row)
+                {
+                    by_row.entry((number, values)).or_default().push(position);
+                }
+            }
+        }
+        Self { faults, by_row }
+    }
+
+    pub fn explain(&self, effect: &Fault) -> bool {
+        self.direct(effect).next().is_some()
+    }
+
+    /// The faults that explain this one, directly or through others, and that nothing explains in turn.
+    pub fn roots_of(&self, effect: &Fault) -> BTreeSet<usize> {
+        let mut roots = BTreeSet::new();
+        let mut level = BTreeSet::from_iter(self.direct(effect));
+        while !level.is_empty() {
+            roots.extend(level.iter().filter(|position| !self.explain(&self.faults[**position])));
+            level = level.iter().flat_map(|position| self.direct(&self.faults[*position])).collect();
+        }
+        roots
+    }
+
+    fn direct(&self, effect: &Fault) -> impl Iterator<Item = usize> {
+        let rows = ROWS.iter().enumerate().filter(|(_, row)| row.effect == effect.code);
+        rows.filter_map(|(number, row)| self.by_row.get(&(number, effect.values(row)?))).flatten().copied()
+    }
+}
