@@ -122,13 +122,20 @@ function linkTo({ code, check, subject }, services = []) {
 export function problemsOf({ nodes, gone, statuses, origins, pops, recent, services }) {
   const problems = [];
   const add = (tone, title, remedy, more) => problems.push({ tone, title, remedy, href: link('network'), ...more });
-  const has = (service, ...codes) =>
-    statuses.some(({ diagnosis }) =>
-      diagnosis?.some((one) => one.subject?.service === service && codes.includes(one.code)),
-    );
-  const unexplained = origins.filter(
-    ({ service, url }) => !(url.startsWith('connector') && has(service, 'ConnectorAway')),
-  );
+  const diagnoses = statuses.flatMap(({ diagnosis }) => diagnosis ?? []);
+  const reported = (service, code) => diagnoses.filter((one) => one.subject?.service === service && one.code === code);
+  function isConnectorAway({ service, url }) {
+    const name = url.match(/^connector[^:]*:\/\/([^/]+)/)?.[1];
+    return name && reported(service, 'ConnectorAway').some(({ text }) => text.includes(`the connector ${name} `));
+  }
+  function hasNoOriginLeft(name) {
+    const isOwn = ({ service }) => service === name;
+    const failing = origins.filter(isOwn).map(({ url }) => url);
+    const all = statuses.flatMap((status) => status.origins.filter(isOwn));
+    return failing.length > 0 && all.every(({ url }) => failing.includes(url));
+  }
+
+  const unexplained = origins.filter((origin) => !isConnectorAway(origin));
   for (const [url, seen] of groupBy(unexplained, ({ url }) => url)) {
     const sites = seen.map(({ service }) => service);
     add('bad', `Origin ${url} of ${some(sites)} is failing`, 'check that it runs, and that the nodes can reach it', {
@@ -139,8 +146,8 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent, servi
   }
   for (const { name, requests, status } of recent?.services ?? []) {
     if (status['5xx'] < Math.max(ERRORS_MIN, ERROR_SHARE * requests)) continue;
-    // These causes of errors are listed by themselves.
-    if (origins.some(({ service }) => service === name) || has(name, 'ServiceInMaintenance', 'ConnectorAway')) continue;
+    // These causes of errors are listed by themselves. A dead spare origin is no such cause.
+    if (hasNoOriginLeft(name) || reported(name, 'ServiceInMaintenance').length) continue;
     const detail = `${percent(status['5xx'] / requests)} of its responses in the last minute were 5xx`;
     const href = link('services', { name, tab: 'requests', view: 'failing', within: '5m' });
     add('bad', `Site ${name} returns errors`, 'open its failing URLs to find the cause', { detail, href, site: name });

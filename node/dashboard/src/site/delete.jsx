@@ -32,7 +32,8 @@ export function Delete({ site: { name, hosts, source, etag, is_dashboard }, requ
       <p>
         {source === 'file'
           ? 'The deletion overrides the configuration files of the nodes.'
-          : 'Its versions are kept, so it can be rolled back.'}
+          : 'Its versions are kept, so it can be rolled back.'}{' '}
+        Its grant and its limits are deleted for good.
       </p>
     </Dialog>
   );
