@@ -23,7 +23,8 @@ FILES = HOME / "files"
 MIB = 1 << 20
 PIECE_BYTES = 64 << 10
 TIMEOUT_S = 120
-sent = collections.Counter()
+# For each client, the bytes by path that its requests have cost the origins.
+costs = [collections.Counter()]
 counting = threading.Lock()
 noise = random.Random(1).randbytes
 
@@ -65,6 +66,8 @@ class Files(http.server.BaseHTTPRequestHandler):
         return {"etag": f'"{stat.st_mtime_ns:x}-{stat.st_size:x}"', "last-modified": self.date_time_string(stat.st_mtime)}
 
     def reply(self, status: int, fields: dict, body: bytes = b"") -> None:
+        # A response that a node has left, or keeps for further blocks, still fills its socket while the next client runs.
+        sent = costs[-1]
         self.send_response(status)
         for name, value in (fields | ({} if status == 304 else {"content-length": len(body)})).items():
             self.send_header(name, value)
@@ -113,10 +116,16 @@ def status_of(node: str, method: str, target: str, fields: dict) -> int:
         return connection.getresponse().status
 
 
+def cost_of(client, node: str) -> collections.Counter:
+    """Runs a client. The result goes on counting the responses that have begun meanwhile."""
+    costs.append(collections.Counter())
+    client(node)
+    return costs[-1]
+
+
 def at_each_node(client, large_bytes: int) -> None:
     """The first client may cost the origins about `large_bytes`, and the others only indexes."""
     for node in NODES:
-        sent.clear()
-        client(node)
+        sent = cost_of(client, node)
         print(f"the client at {node} cost the origins {sent.total()} bytes; the files have {large_bytes}")
         assert sent.total() <= (1.1 * large_bytes if node == NODES[0] else 0) + 20_000, sent

@@ -2,7 +2,7 @@
 
 import os
 
-from common import FILES, HOME, NODES, ORIGIN_PORT, SITE, at_each_node, run, sent, serve, status_of
+from common import FILES, HOME, NODES, ORIGIN_PORT, SITE, at_each_node, costs, run, serve, status_of
 
 FFMPEG = ["ffmpeg", "-nostdin", "-loglevel", "error", "-xerror"]
 FOLDER = FILES / "v/7"
@@ -18,7 +18,7 @@ def watch(node: str) -> None:
     for (name, options), right in zip(PLAYS, expected):
         url = run(node, [*sign, "--prefix", "/v/7/", "--format", "path", f"{SITE}/v/7/{name}"]).strip()
         assert frames(node, url, options) == right, name
-    assert all(path.startswith("/v/7/") for path in sent), sent
+    assert all(path.startswith("/v/7/") for path in costs[-1]), costs
     assert status_of(node, "GET", "/v/7/low0.ts", {}) == 403
 
 

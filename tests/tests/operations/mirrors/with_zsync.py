@@ -3,7 +3,7 @@
 import re
 import subprocess
 
-from common import FILES, MIB, NODES, ORIGIN_PORT, SITE, Files, new_folder, noise, run, sent, serve, write
+from common import FILES, MIB, NODES, ORIGIN_PORT, SITE, Files, cost_of, new_folder, noise, run, serve, write
 
 OLD = noise(16 * MIB)
 NEW = bytearray(OLD)
@@ -35,10 +35,7 @@ def update(node: str) -> None:
 serve(ORIGIN_PORT, Origin)
 for name in ["multipart.iso", "whole.iso"]:
     subprocess.run(["zsyncmake", "-u", name, write(FILES / name, NEW)], cwd=FILES, check=True)
+    first, *later = [cost_of(update, node) for node in NODES]
     # The node leaves one whole response early, and loses what its socket holds then.
-    update(NODES[0])
-    assert sent[f"/{name}"] <= len(NEW) + 8 * MIB, sent
-    sent.clear()
-    for node in NODES[1:]:
-        update(node)
-    assert sent[f"/{name}"] == 0, sent
+    assert 0 < first[f"/{name}"] <= len(NEW) + 8 * MIB, first
+    assert all(sent[f"/{name}"] == 0 for sent in later), later
