@@ -36,6 +36,7 @@ mod node;
 mod origin;
 pub mod readers;
 mod router;
+mod scripts;
 
 pub use client::{
     CertFiles, Closed, CutShort, End, H2Client, H3Client, H3Stream, Head, RawConn, Request, Response, TestCa,
@@ -51,6 +52,7 @@ pub use needs::{python, require};
 pub use node::{Node, NodeBuilder, Output, Sidecar, binary, starling, starling_within, workspace};
 pub use origin::{Latch, Received, Reply, TestOrigin};
 pub use router::{Incoming, Route, Router};
+pub use scripts::expect_success;
 pub use starling_testbed::cluster::{Admission, Peer, Peers, Ring, RingNode, free_port};
 
 use std::time::{Duration, Instant};

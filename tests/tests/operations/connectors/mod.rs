@@ -1,6 +1,6 @@
 //! Connectors behind NAT. Each test runs the function of its name in `stories.py`.
 
-use starling_tests::{binary, log_dir, require, workspace};
+use starling_tests::{binary, expect_success, log_dir, require, workspace};
 use tokio::process::Command;
 
 async fn run_story(name: &str) {
@@ -11,7 +11,7 @@ async fn run_story(name: &str) {
     script.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "python3", "-B"]);
     script.arg(workspace().join("tests/tests/operations/connectors/stories.py"));
     script.arg(binary()).arg(log_dir()).arg(name);
-    assert!(script.current_dir(dir.path()).kill_on_drop(true).status().await.unwrap().success());
+    expect_success(script.current_dir(dir.path())).await;
 }
 
 macro_rules! stories {

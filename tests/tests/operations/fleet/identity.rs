@@ -1,6 +1,6 @@
 //! Keys, addresses and tickets of machines that each have their own network. The stories are in `identity.py`.
 
-use starling_tests::{binary, log_dir, require, workspace};
+use starling_tests::{binary, expect_success, log_dir, require, workspace};
 use tokio::process::Command;
 
 async fn run(story: &str) {
@@ -14,7 +14,7 @@ async fn run(story: &str) {
         dir.path().to_owned(),
         log_dir(),
     ]);
-    assert!(script.current_dir(workspace()).kill_on_drop(true).status().await.unwrap().success());
+    expect_success(script.current_dir(workspace())).await;
 }
 
 macro_rules! stories {

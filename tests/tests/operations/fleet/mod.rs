@@ -3,7 +3,7 @@
 mod identity;
 
 use serde_json::json;
-use starling_tests::{TestCa, binary, log_dir, mmdb, require, workspace};
+use starling_tests::{TestCa, binary, expect_success, log_dir, mmdb, require, workspace};
 use tokio::process::Command;
 
 #[tokio::test]
@@ -50,5 +50,5 @@ async fn follow(name: &str) {
         files.key,
         log_dir(),
     ]);
-    assert!(script.current_dir(workspace()).kill_on_drop(true).status().await.unwrap().success());
+    expect_success(script.current_dir(workspace())).await;
 }

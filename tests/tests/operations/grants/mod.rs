@@ -1,6 +1,6 @@
 //! The generated test of grants. `STARLING_BINARY` selects another release, whose ways out it then lists.
 
-use starling_tests::{binary, log_dir, require, workspace};
+use starling_tests::{binary, expect_success, log_dir, require, workspace};
 use tokio::process::Command;
 
 #[tokio::test]
@@ -14,5 +14,5 @@ async fn an_editor_with_every_key_and_api_reaches_nothing_of_another_site() {
     let mut script = Command::new("unshare");
     script.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "python3", "-B"]);
     script.arg("tests/tests/operations/grants/run.py").args([binary(), dir.path().to_owned(), log_dir()]);
-    assert!(script.current_dir(workspace()).kill_on_drop(true).status().await.unwrap().success());
+    expect_success(script.current_dir(workspace())).await;
 }

@@ -2,7 +2,7 @@
 //! another. The origins may send each large body about once.
 
 use starling_tests::{
-    Mesh, Reply, Request, TestOrigin, binary, free_port, python, require, until, workspace,
+    Mesh, Reply, Request, TestOrigin, binary, expect_success, free_port, python, require, until, workspace,
 };
 
 /// `service` continues the table of a service for `site.test`. `STORAGE` in it is the address of a second server.
@@ -19,7 +19,7 @@ async fn run(need: &str, script: &str, service: &str) {
     let mut python = python("tests/tests/operations/mirrors", home.path());
     python.arg(script).env("NODES", nodes.join(" ")).env("PORTS", format!("{origin} {storage}"));
     python.env("STARLING", binary()).env("TOOLS", workspace().join("target/tools"));
-    assert!(python.status().await.unwrap().success());
+    expect_success(&mut python).await;
 }
 
 #[tokio::test]
