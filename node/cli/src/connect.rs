@@ -1,5 +1,7 @@
 //! `starling connect`: runs a connector beside an origin.
 
+mod pages;
+
 use clap::Args;
 use futures_util::FutureExt;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -45,7 +47,9 @@ pub(super) async fn run(options: ConnectOptions) -> Result<u8, ClientError> {
         proxy: proxy.map(|url| url.parse()).transpose().map_err(failed)?,
         connections_max: raise_open_files().min(FILES_MAX) / 2,
     };
-    agent::run(options, interruption()?.boxed()).await.map_err(failed)?;
+    let stopped = interruption()?.boxed();
+    pages::unmap_unchanged();
+    agent::run(options, stopped).await.map_err(failed)?;
     Ok(DONE)
 }
 
