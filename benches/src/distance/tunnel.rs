@@ -11,8 +11,22 @@ use crate::{machine, process::Process, servers::wait_until_listening};
 /// The port at the node's machine that `ssh` forwards to the origin.
 pub(super) const FORWARDED_PORT: u16 = 4443;
 
+/// A home router's rules, on the origin's machine: each connection gets another port, and none comes in.
+const FIREWALL: &str = "table ip home {
+    chain translate { type nat hook postrouting priority 100; oif != lo masquerade random; }
+    chain input { type filter hook input priority 0; policy drop; iif lo accept; ct state established accept; }
+}";
+
 impl Site<'_> {
+    fn hide_origin(&self) -> Result<()> {
+        let mut nft = Command::new(machine::which("nft").context("needs nft: testbed/setup nftables")?);
+        let loaded = net::inside(&self.network.net().origin.namespace, || nft.arg(FIREWALL).output())??;
+        ensure!(loaded.status.success(), "{}", String::from_utf8_lossy(&loaded.stderr));
+        Ok(())
+    }
+
     pub(super) fn connector(&self) -> Result<Process> {
+        self.hide_origin()?;
         let mut create = Command::new(&self.programs.starling);
         create.args(["connectors", "create", "far", "--service=distance", "--admin=127.0.0.1:9000"]);
         let created = net::inside(&self.place(NEAR).namespace, || create.output())??;
@@ -30,6 +44,7 @@ impl Site<'_> {
 
     /// Returns the server and the client. Their key is made for this trial, and allows no command.
     pub(super) fn ssh(&self) -> Result<[Process; 2]> {
+        self.hide_origin()?;
         let dir = self.subdirectory("sshd")?;
         let key = dir.join("key").display().to_string();
         ensure!(
