@@ -2,7 +2,7 @@
 //!
 //! A module lists its present problems in a method `diagnosis`, and `docs/reference/problems.md` has a row for each code.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -16,6 +16,8 @@ pub struct Problem {
     pub remedy: String,
     /// The alert's label, such as `("node", "lon-1")`. A token for one service sees the problems about that `service`.
     pub subject: Option<(&'static str, String)>,
+    /// A second label, for a part of the subject, such as one of a service's connectors.
+    pub part: Option<(&'static str, String)>,
     /// The check of `doctor` that lists it.
     pub check: &'static str,
     /// Stands for a text that may hold a secret, in support bundles and alerts.
@@ -41,6 +43,7 @@ impl Problem {
             text,
             remedy,
             subject: None,
+            part: None,
             check: "status",
             summary: None,
             has_alert: true,
@@ -54,6 +57,19 @@ impl Problem {
 
     pub fn about(self, label: &'static str, value: impl Into<String>) -> Self {
         Self { subject: Some((label, value.into())), ..self }
+    }
+
+    pub fn about_part(self, label: &'static str, value: impl Into<String>) -> Self {
+        Self { part: Some((label, value.into())), ..self }
+    }
+
+    /// Its subject and its part, as the status and alerts name them.
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        self.subject
+            .iter()
+            .chain(&self.part)
+            .map(|(label, value)| ((*label).to_owned(), value.clone()))
+            .collect()
     }
 
     pub fn in_check(self, check: &'static str) -> Self {

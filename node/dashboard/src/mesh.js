@@ -7,6 +7,8 @@ import { link } from './route.js';
 /** A service is a problem when this share of its last minute's responses are 5xx, and at least this many. */
 const ERROR_SHARE = 0.05;
 const ERRORS_MIN = 5;
+/** These problems of a site can give its visitors a 5xx. */
+const CAUSES_OF_ERRORS = ['ConnectorAway', 'ServiceInMaintenance', 'FunctionFailing', 'BlocksLost', 'WafRulesMissing'];
 const SEE_DOCTOR = 'if it lasts, the page Doctor looks for the cause';
 
 export const sum = (items, value) => items.reduce((total, item) => total + (value(item) ?? 0), 0);
@@ -126,13 +128,7 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent, servi
   const reported = (service, code) => diagnoses.filter((one) => one.subject?.service === service && one.code === code);
   function isConnectorAway({ service, url }) {
     const name = url.match(/^connector[^:]*:\/\/([^/]+)/)?.[1];
-    return name && reported(service, 'ConnectorAway').some(({ text }) => text.includes(`the connector ${name} `));
-  }
-  function hasNoOriginLeft(name) {
-    const isOwn = ({ service }) => service === name;
-    const failing = origins.filter(isOwn).map(({ url }) => url);
-    const all = statuses.flatMap((status) => status.origins.filter(isOwn));
-    return failing.length > 0 && all.every(({ url }) => failing.includes(url));
+    return name && reported(service, 'ConnectorAway').some(({ subject }) => subject.connector === name);
   }
 
   const unexplained = origins.filter((origin) => !isConnectorAway(origin));
@@ -140,17 +136,10 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent, servi
     const sites = seen.map(({ service }) => service);
     add('bad', `Origin ${url} of ${some(sites)} is failing`, 'check that it runs, and that the nodes can reach it', {
       detail: seen[0].cause,
+      erringSites: sites,
       nodes: [...new Set(seen.flatMap(({ nodes }) => nodes))],
       href: link('services', { name: sites.length === 1 && sites[0] }),
     });
-  }
-  for (const { name, requests, status } of recent?.services ?? []) {
-    if (status['5xx'] < Math.max(ERRORS_MIN, ERROR_SHARE * requests)) continue;
-    // These causes of errors are listed by themselves. A dead spare origin is no such cause.
-    if (hasNoOriginLeft(name) || reported(name, 'ServiceInMaintenance').length) continue;
-    const detail = `${percent(status['5xx'] / requests)} of its responses in the last minute were 5xx`;
-    const href = link('services', { name, tab: 'requests', view: 'failing', within: '5m' });
-    add('bad', `Site ${name} returns errors`, 'open its failing URLs to find the cause', { detail, href, site: name });
   }
   for (const node of nodes.filter((node) => !node.report && node.state !== 'left')) {
     const what = node.state === 'alive' ? 'sends no report' : `is ${node.state}`;
@@ -179,7 +168,27 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent, servi
       nodes: distinct('node'),
       code: seen[0].code,
       site: seen[0].subject?.service,
+      erringSites: CAUSES_OF_ERRORS.includes(seen[0].code) ? [seen[0].subject?.service] : [],
       href: linkTo(seen[0], services),
+    });
+  }
+  for (const { name, requests, status } of recent?.services ?? []) {
+    if (status['5xx'] < Math.max(ERRORS_MIN, ERROR_SHARE * requests)) continue;
+    const describe = (whose) =>
+      `${percent(status['5xx'] / requests)} of ${whose} responses in the last minute were 5xx`;
+    // The errors may have a second cause, so the message of the known one shows them.
+    const cause = problems.find(({ erringSites }) => erringSites?.includes(name));
+    if (cause) {
+      const detail = describe(cause.erringSites.length > 1 ? `${name}'s` : "the site's");
+      cause.detail = [cause.detail, detail].filter(Boolean).join('\n');
+      if (cause.code !== 'ServiceInMaintenance') cause.tone = 'bad';
+      continue;
+    }
+    const href = link('services', { name, tab: 'requests', view: 'failing', within: '5m' });
+    add('bad', `Site ${name} returns errors`, 'open its failing URLs to find the cause', {
+      detail: describe('its'),
+      href,
+      site: name,
     });
   }
   for (const pop of pops) {

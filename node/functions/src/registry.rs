@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use starling_base::{
     clock::{Clock, unix_ms},
     metrics::Counter,
+    problem::Problem,
     records::{Follower, Records},
     tasks::spawn_blocking,
 };
@@ -265,9 +266,19 @@ impl Functions {
 
     /// Lines for `problems` in the status.
     pub fn problems(&self) -> Vec<String> {
+        Problem::lines(self.diagnosis())
+    }
+
+    #[doc(hidden)]
+    pub fn diagnosis(&self) -> Vec<Problem> {
         let problem = |(key, deployed): (&String, &Deployed)| {
             let why = deployed.wanted.program.state()?.err()?;
-            Some(format!("version {} of the function {key} does not run: {why}", deployed.wanted.number))
+            let (service, _) = key.split_once('/')?;
+            let text =
+                format!("version {} of the function {key} does not run: {why}", deployed.wanted.number);
+            let remedy = "see `starling functions`; set a corrected version, or roll back";
+            let problem = Problem::warning("FunctionFailing", text, remedy).about("service", service);
+            Some(problem.terse().quoting("a function does not run"))
         };
         self.0.table.lock().functions.iter().filter_map(problem).collect()
     }

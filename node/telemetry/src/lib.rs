@@ -11,14 +11,12 @@
 //! | `recent/` | `starling requests`: the requests that a node keeps, and searches in them |
 //! | `otlp` | `[tracing]`: the export of spans |
 //! | `alerts/` | `[alerts]`: rules over the whole mesh, and the webhook |
-//! | `causes` | which fault explains which, for alerts and `doctor` |
 //! | `endpoint` | an HTTP receiver, and the pauses between attempts |
 //! | `peers` | the calls between nodes |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod alerts;
-pub mod causes;
 mod endpoint;
 mod filter;
 mod follow;

@@ -28,6 +28,7 @@ mod dns;
 mod doctor;
 mod error;
 mod extract;
+mod faults;
 mod functions;
 mod grants;
 mod handles;

@@ -30,28 +30,24 @@ pub fn observer(node: &Arc<Reporter>, purges: Purges) -> Observe {
         Observation {
             certificates: ending.collect(),
             purged: purges.latest(),
-            problems: problems.take(PROBLEMS_MAX).map(|problem| alert(problem, &node.labels.node)).collect(),
+            problems: problems.take(PROBLEMS_MAX).map(|problem| alert(&problem, &node.labels.node)).collect(),
             applied: (*node.store.stamp()).clone(),
             ..of_services(&node.edge.current_services(), watched)
         }
     })
 }
 
-fn alert(
-    Problem { code, subject, text, summary, remedy, .. }: Problem,
-    node: &str,
-) -> (BTreeMap<String, String>, String) {
-    let labels = subject.into_iter().chain([("alertname", code.to_owned())]);
-    let summary = format!("{}: {remedy} (reported by {node})", summary.unwrap_or(&text));
-    (labels.map(|(label, value)| (label.to_owned(), value)).collect(), summary)
+fn alert(problem: &Problem, node: &str) -> (BTreeMap<String, String>, String) {
+    let Problem { code, text, summary, remedy, .. } = problem;
+    let mut labels = problem.labels();
+    labels.insert("alertname".to_owned(), (*code).to_owned());
+    (labels, format!("{}: {remedy} (reported by {node})", summary.unwrap_or(text)))
 }
 
 fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation {
     let mut seen = Observation::default();
     let age = |ms: u64| (ms > 0).then(|| unix_ms().saturating_sub(ms));
     let service_counters: std::collections::HashMap<_, _> = services.service_counters().collect();
-    // The other origins of a service show whether it has any left.
-    let watched = BTreeSet::from_iter(watched.iter().map(|(service, _)| service.as_str()));
     for service in services.iter() {
         let mut traffic = Traffic::default();
         for (health, counters) in
@@ -66,7 +62,7 @@ fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation
                 answered_ms_ago: age(counters.answered_ms.get()),
                 problem: health.problem.as_deref().unwrap_or("its health check fails").to_owned(),
             };
-            if origin.is_failing() || watched.contains(&*service.name) {
+            if origin.is_failing() || watched.contains(&origin.id) {
                 seen.origins.push(origin);
             }
         }

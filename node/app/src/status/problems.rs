@@ -30,6 +30,7 @@ impl Reporter {
         problems.extend(self.meter.diagnosis());
         problems.extend(self.checker.diagnosis());
         problems.extend(self.connectors.diagnosis());
+        problems.extend(self.functions.diagnosis());
         problems.extend(self.settings.diagnosis());
         problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
         problems.extend(self.store.space_problem());
@@ -115,10 +116,6 @@ impl Reporter {
                 return one;
             }
             one.quoting("a list or a database of places is missing or not current")
-        });
-        let remedy = "see `starling functions`; set a corrected version, or roll back";
-        add("FunctionFailing", self.functions.problems(), remedy, |one| {
-            one.quoting("a function does not run")
         });
         let services = self.services.borrow().clone();
         let lines = self.forwarder.problems(|name| services.get(name).is_some());

@@ -174,8 +174,10 @@ impl Connector {
         let remedy = "start it beside the origin and read its log, or revoke it if it is no longer needed";
         let problem = |service: &String| {
             let text = format!("service {service}: {}", self.explain(&DialError::Away));
-            let problem =
-                Problem::warning("ConnectorAway", text, remedy).about("service", service).in_check("origins");
+            let problem = Problem::warning("ConnectorAway", text, remedy)
+                .about("service", service)
+                .about_part("connector", &self.name)
+                .in_check("origins");
             if is_missed { problem.failing_if(true) } else { problem.without_alert() }
         };
         self.registration.services.iter().map(problem).collect()

@@ -8,7 +8,7 @@ use starling_proto::purge::Versions;
 /// Origins, and certificates, that one node reports.
 pub(super) const ITEMS_MAX: usize = 1_000;
 
-/// Observes this node. Reports the origins that fail here, and all those of the given ones' services.
+/// Observes this node. Reports the origins that fail here, and the given ones.
 pub type Observe = Box<dyn Fn(&BTreeSet<OriginId>) -> Observation + Send + Sync>;
 
 /// A service's name and the URL of one of its origins.
@@ -18,7 +18,7 @@ pub type OriginId = (String, String);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Observation {
-    /// Origins that fail here or elsewhere, and the other origins of their services.
+    /// Origins that fail here or elsewhere.
     pub origins: Vec<OriginState>,
     /// Counts since the node's start, by service.
     pub traffic: BTreeMap<String, Traffic>,

@@ -8,9 +8,9 @@ use starling_proto::{
 };
 
 use super::{History, Observation, OriginId, OriginState, Traffic, history::Labels, observation::ITEMS_MAX};
-use crate::causes::{Causes, ERROR_RATE_HIGH, Fault, ORIGIN_DOWN, OUTAGE};
 
 const HIT_RATIO_LOW: &str = "HitRatioLow";
+const ERROR_RATE_HIGH: &str = "ErrorRateHigh";
 /// The window of the ratios moves in this many steps.
 const WINDOW_STEPS: u64 = 30;
 
@@ -54,8 +54,6 @@ pub(super) struct Rules<Id = NodeId> {
     window: VecDeque<(u64, BTreeMap<String, Traffic>)>,
     /// Since when a condition has differed from its alert.
     pending: BTreeMap<Labels, u64>,
-    /// When a firing alert last explained the errors of each service.
-    explained_ms: BTreeMap<String, u64>,
     began_ms: Option<u64>,
 }
 
@@ -67,7 +65,6 @@ impl<Id: Ord + Copy> Rules<Id> {
             purged: Versions::default(),
             window: VecDeque::new(),
             pending: BTreeMap::new(),
-            explained_ms: BTreeMap::new(),
             began_ms: None,
         }
     }
@@ -120,35 +117,16 @@ impl<Id: Ord + Copy> Rules<Id> {
     }
 
     fn apply(&mut self, limits: &Thresholds, history: &mut History, now_ms: u64) {
-        let firing: BTreeSet<Labels> = history.firing().map(|alert| alert.labels.clone()).collect();
-        let mut conditions = self.origins();
-        let outages = self.outages(&conditions, limits);
-        conditions.extend(self.certificates().chain(self.purges()));
-        conditions.extend(self.living().flat_map(|(_, seen)| seen.problems.clone()));
-
-        let fault_of = |labels: &Labels, summary: &str| {
-            let fault = Fault::of_alert(labels, summary);
-            match labels.get("service") {
-                Some(service) if outages.contains(service) => fault.with(OUTAGE, service),
-                _ => fault,
-            }
-        };
-        let causes =
-            Causes::among(conditions.iter().map(|(labels, summary)| fault_of(labels, summary)).collect());
-        for service in &outages {
-            let errors = labels(ERROR_RATE_HIGH, &[("service", service)]);
-            let roots = causes.roots_of(&fault_of(&errors, ""));
-            // An alert that fires already keeps its errors, or it would resolve while visitors still get them.
-            if !firing.contains(&errors) && roots.iter().any(|root| firing.contains(&conditions[*root].0)) {
-                self.explained_ms.insert(service.clone(), now_ms);
-            }
-        }
-        self.forget_explained_traffic(limits, now_ms);
-
         let ratios = self.ratios(limits);
-        let mut problems = BTreeMap::from_iter(conditions);
-        problems
-            .extend(ratios.iter().filter_map(|(labels, problem)| Some((labels.clone(), problem.clone()?))));
+        let mut problems: BTreeMap<Labels, String> = self
+            .origins()
+            .into_iter()
+            .chain(self.certificates())
+            .chain(self.purges())
+            .chain(self.living().flat_map(|(_, seen)| seen.problems.clone()))
+            .chain(ratios.iter().filter_map(|(labels, problem)| Some((labels.clone(), problem.clone()?))))
+            .collect();
+        let firing: BTreeSet<Labels> = history.firing().map(|alert| alert.labels.clone()).collect();
         // A new evaluator cannot tell that a ratio has recovered before it has seen a whole window.
         let is_early = self.began_ms.is_some_and(|began_ms| now_ms.abs_diff(began_ms) < limits.window_ms);
         let is_unknown = |labels: &Labels| {
@@ -160,51 +138,14 @@ impl<Id: Ord + Copy> Rules<Id> {
         let ended = firing.iter().filter(|labels| !problems.contains_key(*labels) && !is_unknown(labels));
         let since = |labels: &Labels| (labels.clone(), self.pending.get(labels).copied().unwrap_or(now_ms));
         self.pending = begun.chain(ended).map(since).collect();
-
-        // An effect stays pending beside its cause, so a cause that comes and goes without firing cannot hide it.
-        let is_explained = |labels: &Labels| {
-            problems.get(labels).is_some_and(|summary| causes.explain(&fault_of(labels, summary)))
-        };
-        let is_due = |labels: &Labels, since_ms: &mut u64| {
-            now_ms.abs_diff(*since_ms) >= limits.for_ms && !is_explained(labels)
-        };
-        for (labels, _) in self.pending.extract_if(.., is_due) {
-            match problems.get(&labels) {
-                Some(summary) => history.fire(labels, summary, now_ms),
+        for (labels, _) in
+            self.pending.extract_if(.., |_, since_ms| now_ms.abs_diff(*since_ms) >= limits.for_ms)
+        {
+            match problems.remove(&labels) {
+                Some(summary) => history.fire(labels, &summary, now_ms),
                 None => history.resolve(&labels, now_ms),
             }
         }
-
-        // An effect may outlast its cause a little, as an open circuit does. Its time thus begins when the cause's alert ends.
-        let announced =
-            Causes::among(history.firing().map(|alert| fault_of(&alert.labels, &alert.summary)).collect());
-        self.pending.retain(|labels, _| {
-            problems.get(labels).is_none_or(|summary| !announced.explain(&fault_of(labels, summary)))
-        });
-    }
-
-    /// The services whose origins are all among those that are `down`, and serve no other node either.
-    fn outages(&self, down: &[(Labels, String)], limits: &Thresholds) -> BTreeSet<String> {
-        let down =
-            BTreeSet::from_iter(down.iter().map(|(labels, _)| (&labels["service"], &labels["origin"])));
-        let mut services = BTreeSet::from_iter(down.iter().map(|(service, _)| String::clone(service)));
-        for origin in self.living().flat_map(|(_, seen)| &seen.origins) {
-            let (service, url) = &origin.id;
-            let serves_node =
-                !origin.is_failing() && origin.answered_ms_ago.is_some_and(|ago| ago < limits.for_ms);
-            if serves_node || !down.contains(&(service, url)) {
-                services.remove(service);
-            }
-        }
-        services
-    }
-
-    /// Takes an announced outage out of the window, where its errors would raise an alert once it is over.
-    fn forget_explained_traffic(&mut self, limits: &Thresholds, now_ms: u64) {
-        for (_, step) in &mut self.window {
-            step.retain(|service, _| !self.explained_ms.contains_key(service));
-        }
-        self.explained_ms.retain(|_, last_ms| now_ms.abs_diff(*last_ms) <= limits.for_ms);
     }
 
     fn living(&self) -> impl Iterator<Item = (&str, &Observation)> {
@@ -230,7 +171,7 @@ impl<Id: Ord + Copy> Rules<Id> {
             let problem = &states.first()?.1.problem;
             let nodes = some_of(states.iter().map(|(node, _)| *node).collect());
             let summary = format!("The origin {url} of the service {service} is down for {nodes}: {problem}");
-            Some((labels(ORIGIN_DOWN, &[("service", service), ("origin", url)]), summary))
+            Some((labels("OriginDown", &[("service", service), ("origin", url)]), summary))
         });
         down.collect()
     }
@@ -270,10 +211,6 @@ impl<Id: Ord + Copy> Rules<Id> {
         let (least, most) = (limits.hit_ratio_min_percent, limits.errors_max_percent);
         let mut ratios = BTreeMap::new();
         for (service, Traffic { requests, errors, lookups, passes, fetches }) in sums {
-            // Lookups that ended in a 5xx count for the other ratio. They are at least the errors that the other requests leave.
-            let failed_lookups = errors.saturating_sub(requests.saturating_sub(lookups));
-            let lookups = lookups.saturating_sub(failed_lookups);
-            let fetches = fetches.saturating_sub(failed_lookups);
             if lookups >= limits.requests_min {
                 // A request is a hit if it cost the origin nothing, whichever node had the object.
                 let percent = 100 * lookups.saturating_sub(fetches.saturating_sub(passes)) / lookups;

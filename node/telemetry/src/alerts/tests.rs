@@ -104,61 +104,6 @@ fn the_hit_ratio_is_that_of_the_mesh_and_outlasts_its_evaluator() {
     assert!(mesh.rounds(30, traffic(1))[0].starts_with("[resolved]"));
 }
 
-fn origin(url: &str) -> OriginState {
-    OriginState { id: ("shop".to_owned(), url.to_owned()), ..OriginState::default() }
-}
-
-fn dead_origin(url: &str) -> OriginState {
-    OriginState { is_unhealthy: true, ..origin(url) }
-}
-
-fn fail_requests(nodes: &mut [Observation; 2]) {
-    let traffic = nodes[0].traffic.entry("shop".to_owned()).or_default();
-    traffic.requests += 100;
-    traffic.errors += 100;
-}
-
-#[test]
-fn the_errors_of_an_outage_raise_no_alert_after_it_but_later_ones_do() {
-    let mut mesh = Mesh::new();
-    mesh.nodes[0].origins = vec![dead_origin("http://a")];
-    let down = "The origin http://a of the service shop is down for lon-0: ";
-    assert_eq!(mesh.rounds(20, fail_requests), [format!("[firing] {down}")]);
-    mesh.nodes[0].origins.clear();
-    assert!(mesh.rounds(1, fail_requests).is_empty());
-    assert_eq!(mesh.rounds(20, |_| {}), [format!("[resolved] {down}")]);
-    assert!(mesh.rounds(3, fail_requests)[0].contains("5xx"));
-}
-
-#[test]
-fn an_origin_that_comes_and_goes_hides_no_errors() {
-    let flap = |nodes: &mut [Observation; 2]| {
-        fail_requests(nodes);
-        let is_unhealthy = !nodes[0].traffic["shop"].requests.is_multiple_of(300);
-        nodes[0].origins = vec![OriginState { is_unhealthy, ..origin("http://a") }];
-    };
-    assert!(Mesh::new().rounds(9, flap)[0].contains("5xx"));
-}
-
-#[test]
-fn an_origin_that_serves_another_node_hides_no_errors() {
-    let mut mesh = Mesh::new();
-    mesh.nodes[0].origins = vec![dead_origin("http://a")];
-    mesh.nodes[1].origins = vec![OriginState { answered_ms_ago: Some(0), ..origin("http://a") }];
-    assert!(mesh.rounds(9, fail_requests).concat().contains("5xx"));
-}
-
-#[test]
-fn a_connector_explains_only_its_own_origin() {
-    let mut mesh = Mesh::new();
-    let labels = [("alertname".into(), "ConnectorAway".into()), ("service".into(), "shop".into())];
-    mesh.nodes[0].problems = vec![(labels.into(), "the connector office is away".to_owned())];
-    mesh.nodes[0].origins = vec![dead_origin("connector://office"), dead_origin("connector://home")];
-    let sent = mesh.rounds(9, fail_requests).concat();
-    assert!(sent.contains("office is away") && sent.contains("connector://home"), "{sent}");
-    assert!(!sent.contains("connector://office") && !sent.contains("5xx"), "{sent}");
-}
-
 #[test]
 fn purges_on_their_way_are_not_incomplete() {
     let purge = |[first, _]: &mut [Observation; 2]| {

@@ -70,11 +70,16 @@ async fn closed_ports_withdraw_their_nodes_but_neither_a_broken_site_nor_a_broke
     dns_has(&mesh, &["lon-1", "fra-1"]).await;
     lon.metric_is("starling_problems", &[("code", "NodeWithdrawn")], 2.0).await;
     let (_, findings) = doctor(fra).await;
-    assert_finding(
-        &findings,
-        &[&format!("failure http://shop.test/: TCP {} is closed", other.http()), "[lon-2]"],
-    );
-    assert_finding(&findings, &[&format!("failure http://shop.test/: TCP {}", ams.http()), "[ams-1]"]);
+    // The failed request is the detail of the withdrawal, and no finding of its own.
+    for (name, cause) in [("lon-2", format!("{} is closed", other.http())), ("ams-1", ams.http().to_string())]
+    {
+        let request = format!("http://shop.test/: TCP {cause}");
+        assert_finding(&findings, &[&format!("failure the node {name} is withdrawn"), &request]);
+        assert!(
+            !findings.iter().any(|line| line.starts_with(&format!("failure {request}"))),
+            "{findings:#?}"
+        );
+    }
 
     for node in [other, ams] {
         inside(node, &["nft", "delete table ip check"]);

@@ -44,6 +44,12 @@ async fn forms_change_only_their_own_part_of_a_definition() {
     run(Command::new("node").arg("test/toml.js")).await;
 }
 
+#[tokio::test]
+async fn one_cause_of_errors_gives_one_banner() {
+    require("dashboard_packages");
+    run(Command::new("node").arg("test/problems.js")).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_passes_the_challenge_and_the_dashboard_shows_its_rule() {
     let (browser, origin) = (

@@ -74,7 +74,7 @@ async fn a_mesh_alerts_once_though_its_evaluator_dies() {
 }
 
 #[tokio::test]
-async fn misses_and_an_open_circuit_raise_alerts() {
+async fn misses_errors_and_an_open_circuit_raise_alerts() {
     let (origin, webhook) = (origin().await, receiver(200).await);
     let toml = settings(&webhook) + "requests_min = 10\nerrors_max_percent = 20\n";
     let node = Node::builder().origin(origin.url()).toml(toml).start().await;
@@ -94,6 +94,7 @@ async fn misses_and_an_open_circuit_raise_alerts() {
     let address = origin.address();
     origin.stop().await;
     load(1, "OriginDown", 1).await;
+    load(1, "ErrorRateHigh", 1).await;
     let _origin = TestOrigin::start_at(address, |_| Reply::new(200)).await;
     load(1, "OriginDown", 2).await;
     fired_and_was_resolved_once(&webhook, "OriginDown").await;

@@ -1,4 +1,4 @@
-//! One cause gives one message: in the status, in `doctor`, on the site's page and among the alerts.
+//! One cause gives one message: in the status, in `doctor` and on the site's page.
 
 use futures_util::future::join_all;
 use serde_json::json;
@@ -17,7 +17,6 @@ struct Case {
     findings: &'static [&'static str],
     /// The causes in `/v1/service-health`.
     health: &'static [&'static str],
-    alerts: &'static [&'static str],
 }
 
 const CASES: &[Case] = &[
@@ -27,7 +26,6 @@ const CASES: &[Case] = &[
         problems: &[],
         findings: &["Connection refused"],
         health: &["origin"],
-        alerts: &["OriginDown"],
     },
     Case {
         site: "erring",
@@ -35,7 +33,6 @@ const CASES: &[Case] = &[
         problems: &[],
         findings: &["answers 500"],
         health: &[],
-        alerts: &["ErrorRateHigh"],
     },
     Case {
         site: "unhealthy",
@@ -43,7 +40,6 @@ const CASES: &[Case] = &[
         problems: &[],
         findings: &["last failed"],
         health: &["origin"],
-        alerts: &["OriginDown"],
     },
     Case {
         site: "uncertified",
@@ -51,7 +47,6 @@ const CASES: &[Case] = &[
         problems: &["CertificateMissing"],
         findings: &["no certificate"],
         health: &["certificate"],
-        alerts: &["CertificateMissing"],
     },
     Case {
         site: "unconnected",
@@ -59,7 +54,6 @@ const CASES: &[Case] = &[
         problems: &["ConnectorAway"],
         findings: &["the connector office"],
         health: &["origin"],
-        alerts: &["ConnectorAway"],
     },
     Case {
         site: "limited",
@@ -67,7 +61,6 @@ const CASES: &[Case] = &[
         problems: &["MonthlyLimitReached"],
         findings: &["this month"],
         health: &[],
-        alerts: &["MonthlyLimitReached"],
     },
     Case {
         site: "maintained",
@@ -75,7 +68,6 @@ const CASES: &[Case] = &[
         problems: &["ServiceInMaintenance"],
         findings: &["in maintenance"],
         health: &["maintenance"],
-        alerts: &["ErrorRateHigh"],
     },
     // These are two causes, since the origin that refuses sends no 500.
     Case {
@@ -84,7 +76,6 @@ const CASES: &[Case] = &[
         problems: &[],
         findings: &["Connection refused", "answers 500"],
         health: &["origin"],
-        alerts: &["ErrorRateHigh", "OriginDown"],
     },
 ];
 
@@ -100,7 +91,7 @@ async fn visit_all(node: &Node) {
     join_all(CASES.iter().flat_map(|case| [case; 20]).map(visit)).await;
 }
 
-async fn start(origin: &TestOrigin, closed: &TcpSocket, dir: &std::path::Path) -> (Node, String) {
+async fn start(origin: &TestOrigin, closed: &TcpSocket, dir: &std::path::Path) -> Node {
     let closed = format!("http://{}", closed.local_addr().unwrap());
     let mut toml = String::new();
     for Case { site, keys, .. } in CASES {
@@ -119,7 +110,7 @@ async fn start(origin: &TestOrigin, closed: &TcpSocket, dir: &std::path::Path) -
     let grant = Request::new("PUT", "/v1/services/limited/grant").header("content-type", "application/json");
     let shares = json!({ "shares": { "monthly_requests_max": 1 } });
     send(node.admin(), grant.body(shares.to_string())).await.expect_status(200);
-    (node, toml)
+    node
 }
 
 /// Visits the sites until a list of the API has what each case expects in it.
@@ -138,18 +129,13 @@ async fn visit_until(node: &Node, path: &str, member: &str, expected: fn(&Case) 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_cause_gives_one_message_and_hides_no_other() {
     let origin = origin().await;
-    let webhook = receiver(200).await;
     let dir = tempfile::tempdir().unwrap();
     let closed = TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let (node, toml) = start(&origin, &closed, dir.path()).await;
+    let node = start(&origin, &closed, dir.path()).await;
 
-    // By default, `for` gives a cause the time to be found. Here it is short, so the alerts begin when all are known.
     visit_until(&node, "/v1/status", "diagnosis", |case| case.problems).await;
     visit_until(&node, "/v1/service-health", "services", |case| case.health).await;
-    let thresholds = "interval_ms = 100\nfor_ms = 300\nrequests_min = 30";
-    reload(&node, &format!("{toml}[alerts]\nurl = '{}'\n{thresholds}", webhook.url())).await;
-    visit_until(&node, "/v1/alerts", "alerts", |case| case.alerts).await;
 
     let status = node.admin_json("/v1/status").await;
     let mut doctor = node.admin_json("/v1/doctor").await;
@@ -158,7 +144,6 @@ async fn each_cause_gives_one_message_and_hides_no_other() {
         .as_array_mut()
         .unwrap()
         .retain(|finding| !finding.to_string().contains("is not trusted"));
-    let alerts = node.admin_json("/v1/alerts").await;
     let mut wrong = Vec::new();
     for case in CASES {
         let site = case.site;
@@ -167,7 +152,6 @@ async fn each_cause_gives_one_message_and_hides_no_other() {
             ("status", about(site, &status["diagnosis"], "/code"), case.problems),
             ("doctor", about(site, &doctor["findings"], "/problem"), case.findings),
             ("health", about("", &health["services"][0]["problems"], "/cause"), case.health),
-            ("alerts", about(site, &alerts["alerts"], "/labels/alertname"), case.alerts),
         ] {
             if found.len() != expected.len() || !expected.iter().all(|part| found.concat().contains(part)) {
                 wrong.push(format!("{site} in {place}: expected {expected:?}, found {}", found.join(", ")));

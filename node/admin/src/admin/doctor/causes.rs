@@ -1,13 +1,15 @@
-//! Leaves one finding for each cause, by the rows of [`starling_telemetry::causes`].
+//! Leaves one finding for each cause, by the rows of [`crate::admin::faults`].
 //!
 //! A cause becomes as grave as its gravest effect, and the requests that it explains become its detail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use starling_telemetry::causes::{Causes, Fault, ORIGIN_ERROR, ORIGIN_SILENT};
 use url::Url;
 
-use crate::admin::{CheckResult, CheckState, Finding, ServiceViews, Severity};
+use crate::admin::{
+    CheckResult, CheckState, Finding, ServiceViews, Severity,
+    faults::{Causes, Fault, ORIGIN_ERROR, ORIGIN_SILENT, REQUEST_FAILED},
+};
 
 /// The faults of the findings that come from a status, by their `problem`.
 pub(super) type Faults = BTreeMap<String, Fault>;
@@ -51,7 +53,10 @@ fn move_to_causes(
 ) {
     let mut by_root = BTreeMap::<_, Vec<_>>::new();
     for url in std::mem::take(&mut result.urls) {
-        let roots = causes.roots_of(&fault_of_request(result, &url, services));
+        let mut roots = causes.roots_of(&fault_of_request(result, &url, services));
+        if roots.is_empty() && result.state == CheckState::Failed {
+            roots = roots_at_each(&result.nodes, causes);
+        }
         for root in &roots {
             by_root.entry(*root).or_default().push(url.clone());
         }
@@ -69,6 +74,17 @@ fn move_to_causes(
         if result.state == CheckState::Failed {
             finding.severity = Severity::Failure;
         }
+    }
+}
+
+/// What explains a failed request at these nodes. It is nothing unless each node has such a cause.
+fn roots_at_each(nodes: &[String], causes: &Causes) -> BTreeSet<usize> {
+    let roots_at = |node: &String| causes.roots_of(&Fault::new(REQUEST_FAILED).with("node", node));
+    let by_node = Vec::from_iter(nodes.iter().map(roots_at));
+    if by_node.iter().any(BTreeSet::is_empty) {
+        BTreeSet::new()
+    } else {
+        by_node.into_iter().flatten().collect()
     }
 }
 

@@ -18,7 +18,6 @@ use starling_proto::{
     NodeId,
     members::{Member, Status, View},
 };
-use starling_telemetry::causes::Fault;
 use tokio::time::{Instant, timeout_at};
 
 use self::{causes::Faults, clocks::Offset};
@@ -26,6 +25,7 @@ use super::{
     AdminState, Answer, Api, ApiError, Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding,
     Params, Severity, StatusReport,
     calls::NodeCall,
+    faults::Fault,
     hosts::Hosts,
     overview::{AnyReport, ReportCall},
 };

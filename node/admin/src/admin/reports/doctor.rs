@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use starling_base::{problem::Problem, text::without_error_numbers};
-use starling_telemetry::causes::{Fault, HOST_WITHOUT_CERTIFICATE, ORIGIN_DOWN, ORIGIN_FAILED_EARLIER};
+
+use crate::admin::faults::{Fault, HOST_WITHOUT_CERTIFICATE, ORIGIN_DOWN, ORIGIN_FAILED_EARLIER};
 
 const WITHOUT_CERTIFICATE: &str = "no certificate is for ";
 
@@ -164,6 +165,7 @@ fn plain_sentence(problem: &Problem) -> Option<String> {
         }
         ("CertificateNotRenewed", _) => format!("the certificate of {name} is not renewed"),
         ("DiskFailing", _) => format!("the disk of {name} fails"),
+        ("FunctionFailing", _) => format!("a function of the service {name} does not run"),
         ("GroupFailed", _) => format!("the node {name} takes no part in ordering purges and changes"),
         ("NodeWithdrawn", _) => {
             format!("the node {name} is withdrawn from DNS, because it fails a request that others serve")

@@ -192,7 +192,7 @@ impl MemoryStatus {
 impl From<Problem> for ProblemReport {
     fn from(problem: Problem) -> Self {
         let Finding { severity, problem: summary, remedy, check, .. } = Finding::from(&problem);
-        let subject = problem.subject.into_iter().map(|(label, name)| (label.to_owned(), name)).collect();
+        let subject = problem.labels();
         Self { code: problem.code.to_owned(), severity, summary, text: problem.text, remedy, subject, check }
     }
 }

@@ -1,4 +1,4 @@
-//! Which fault explains which, so that one cause gives one message in alerts and in `doctor`.
+//! Which fault explains which, so that one cause gives one finding of `doctor`.
 //!
 //! The rows work like the inhibition rules of Alertmanager: a cause explains an effect if both have the row's labels, with equal
 //! values. A fault that lacks such a label explains nothing, since a repeated message does less harm than a hidden one.
@@ -16,15 +16,12 @@ pub const ORIGIN_FAILED_EARLIER: &str = "OriginFailedEarlier";
 pub const ORIGIN_SILENT: &str = "OriginSilent";
 /// A check's request got a 5xx from an origin.
 pub const ORIGIN_ERROR: &str = "OriginError";
+/// A check's request has failed at one node.
+pub const REQUEST_FAILED: &str = "RequestFailed";
 pub const HOST_WITHOUT_CERTIFICATE: &str = "HostWithoutCertificate";
-pub(crate) const ERROR_RATE_HIGH: &str = "ErrorRateHigh";
 const NODE_WITHOUT_CERTIFICATE: &str = "NodeWithoutCertificate";
 const CERTIFICATE_INVALID: &str = "CertificateInvalid";
 const CERTIFICATE_MISSING: &str = "CertificateMissing";
-const CONNECTOR_AWAY: &str = "ConnectorAway";
-
-/// The label that names a service of which no origin is left. A dead spare origin explains no errors.
-pub(crate) const OUTAGE: &str = "outage";
 
 struct Row {
     cause: &'static str,
@@ -34,8 +31,7 @@ struct Row {
 
 /// The codes in lower case are results of checks. No chain of rows may lead back to its start.
 const ROWS: &[Row] = &[
-    Row { cause: CONNECTOR_AWAY, effect: ORIGIN_DOWN, equal: &["service", "connector"] },
-    Row { cause: ORIGIN_DOWN, effect: ERROR_RATE_HIGH, equal: &[OUTAGE] },
+    Row { cause: "ConnectorAway", effect: ORIGIN_DOWN, equal: &["service", "connector"] },
     Row { cause: ORIGIN_DOWN, effect: ORIGIN_SILENT, equal: &["service"] },
     Row { cause: ORIGIN_DOWN, effect: ORIGIN_ERROR, equal: &["service", "origin"] },
     Row { cause: ORIGIN_SILENT, effect: ORIGIN_FAILED_EARLIER, equal: &["service"] },
@@ -45,6 +41,9 @@ const ROWS: &[Row] = &[
     Row { cause: CERTIFICATE_INVALID, effect: "certificate-invalid", equal: &[] },
     Row { cause: "ServiceInMaintenance", effect: "maintenance", equal: &["service"] },
     Row { cause: "WafRulesMissing", effect: "waf-unavailable", equal: &["service"] },
+    Row { cause: "FunctionFailing", effect: "function-unavailable", equal: &["service"] },
+    Row { cause: "BlocksLost", effect: "bucket-unavailable", equal: &["service"] },
+    Row { cause: "NodeWithdrawn", effect: REQUEST_FAILED, equal: &["node"] },
 ];
 
 /// What a message is about. The default is neither a cause nor an effect.
@@ -59,8 +58,9 @@ impl Fault {
         Self { code: code.to_owned(), labels: BTreeMap::new() }
     }
 
+    /// Adds a label, unless the fault has it already.
     pub fn with(mut self, label: &str, value: &str) -> Self {
-        self.labels.insert(label.to_owned(), value.to_owned());
+        self.labels.entry(label.to_owned()).or_insert_with(|| value.to_owned());
         self
     }
 
@@ -79,31 +79,7 @@ impl Fault {
             "CertificateExpiring" if problem.is_failure => CERTIFICATE_INVALID,
             code => code,
         };
-        let fault = Self::new(code).with_connector_in(&problem.text);
-        match &problem.subject {
-            Some((label, value)) => fault.with(label, value),
-            None => fault,
-        }
-    }
-
-    pub(crate) fn of_alert(labels: &BTreeMap<String, String>, summary: &str) -> Self {
-        let code = labels.get("alertname").cloned().unwrap_or_default();
-        let fault = Self { code, labels: labels.clone() }.with_connector_in(summary);
-        match labels.get("origin") {
-            Some(url) => fault.with_origin(url),
-            None => fault,
-        }
-    }
-
-    /// The subject of `ConnectorAway` is the service, and only its sentence says which connector is meant.
-    fn with_connector_in(self, text: &str) -> Self {
-        if self.code == CONNECTOR_AWAY
-            && let Some((_, rest)) = text.split_once("the connector ")
-            && let Some((name, _)) = rest.split_once(' ')
-        {
-            return self.with("connector", name);
-        }
-        self
+        Self { code: code.to_owned(), labels: problem.labels() }
     }
 
     fn values(&self, row: &Row) -> Option<Vec<String>> {
