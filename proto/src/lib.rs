@@ -17,6 +17,7 @@ pub mod members;
 mod node;
 pub mod places;
 pub mod popularity;
+pub mod priority;
 pub mod purge;
 pub mod ring;
 pub mod roster;

@@ -41,6 +41,7 @@ pub struct Info {
     /// The repetitions or probes in a row that the other side has not answered.
     pub unanswered: u8,
     pub since_acknowledgement: Duration,
+    pub congestion_window_bytes: u64,
 }
 
 pub fn info(socket: &TcpStream) -> Option<Info> {
@@ -55,6 +56,7 @@ pub fn info(socket: &TcpStream) -> Option<Info> {
         sent: words[39],
         unanswered: repetitions.max(probes),
         since_acknowledgement: Duration::from_millis(words[14].into()),
+        congestion_window_bytes: u64::from(words[20]) * u64::from(words[4]),
     })
 }
 

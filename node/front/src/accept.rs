@@ -16,6 +16,7 @@ use starling_base::{
     listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained, Full},
     tcp,
 };
+use starling_proto::priority::TcpBuffers;
 use tokio::{
     net::{TcpListener, TcpStream},
     task::JoinSet,
@@ -35,8 +36,8 @@ use super::{
 /// Connections that the system holds until they are accepted.
 const BACKLOG: i32 = 4096;
 /// The kernel asks for more to send when less than half of this is unsent. It bounds what a slow client
-/// holds in the kernel, and makes its progress visible while it drains a large buffer.
-const UNSENT_BYTES_MAX: u32 = 512 << 10;
+/// holds in the kernel, and makes its progress visible while it drains a large buffer. HTTP/2 lowers it on a slow link.
+const UNSENT_BYTES_MAX: u32 = TcpBuffers::LARGEST.unsent_bytes as u32;
 /// When another process takes over the listeners, clients have this long to send pending requests before idle
 /// connections close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 32 << 10;
 
 /// Any bytes are read as a control stream and as a request stream.
 pub fn frames(bytes: &[u8]) {
-    let _ = Control::default().take(bytes.to_vec().into());
+    let _ = Control::default().take(bytes.to_vec().into(), |_, _| {});
     let mut frames = Frames::of_message(BYTES_MAX);
     for piece in bytes.chunks(100) {
         let mut input = piece.to_vec().into();

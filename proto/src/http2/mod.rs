@@ -9,8 +9,10 @@
 //! | sends endless CONTINUATION frames or an HPACK bomb | GOAWAY at a limit on the encoded and the decoded size |
 //! | sends PING, SETTINGS or requests and does not read | back-pressure: the session takes no more input |
 //! | uploads what nobody reads | the flow-control windows |
-//! | sends priorities or unknown frames | nothing: they leave no state |
+//! | sends priorities for streams that it never opens | a short list, which forgets the oldest |
+//! | sends unknown frames | nothing: they leave no state |
 
+mod bodies;
 mod hpack;
 mod output;
 mod receive;
@@ -58,6 +60,7 @@ mod kind {
     pub const GOAWAY: u8 = 7;
     pub const WINDOW_UPDATE: u8 = 8;
     pub const CONTINUATION: u8 = 9;
+    pub const PRIORITY_UPDATE: u8 = 0x10;
 }
 
 mod flag {
@@ -75,6 +78,7 @@ mod setting {
     pub const INITIAL_WINDOW_SIZE: u16 = 4;
     pub const MAX_FRAME_SIZE: u16 = 5;
     pub const MAX_HEADER_LIST_SIZE: u16 = 6;
+    pub const NO_RFC7540_PRIORITIES: u16 = 9;
 }
 
 fn require(condition: bool, otherwise: Code) -> Result<(), Code> {

@@ -7,7 +7,10 @@ use super::{
     session::{SHUTDOWN_PING, Shutdown, Stream},
     setting,
 };
-use crate::http3::request::{CheckedHead, HeadError, RequestHead, is_allowed};
+use crate::{
+    http3::request::{CheckedHead, HeadError, RequestHead, is_allowed},
+    priority::Priority,
+};
 
 /// The limit of [`Session::wasted`].
 const WASTED_MAX: u32 = 256;
@@ -15,6 +18,8 @@ const WASTED_MAX: u32 = 256;
 const OVERSIZE_BYTES_MAX: usize = 64 << 10;
 /// Each frame of a header block counts as at least this long, so empty frames reach the limit too.
 const FRAGMENT_BYTES_MIN: usize = 256;
+/// The weight that Chromium writes for each urgency.
+const CHROMIUM_WEIGHTS: [u8; 8] = [255, 219, 182, 146, 109, 73, 36, 0];
 
 /// A new stream. Its fields are in the list that was passed to [`Session::receive`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +59,7 @@ impl<'a> Frame<'a> {
             kind::DATA => (was_opened, true),
             kind::HEADERS => (id % 2 == 1, true),
             kind::PRIORITY => (id != 0, length == 5),
+            kind::PRIORITY_UPDATE => (id == 0, length >= 4),
             kind::RST_STREAM => (was_opened, length == 4),
             kind::SETTINGS if self.has(flag::ACK) => (id == 0, length == 0),
             kind::SETTINGS => (id == 0, length.is_multiple_of(6)),
@@ -167,7 +173,8 @@ impl Session {
         match frame.kind {
             kind::HEADERS => return self.on_headers(frame, fields),
             kind::DATA => self.on_data(frame)?,
-            kind::PRIORITY => require(u31(frame.payload) != frame.id, Code::Protocol)?,
+            kind::PRIORITY => self.on_priority(frame)?,
+            kind::PRIORITY_UPDATE => self.on_priority_update(frame.payload)?,
             kind::RST_STREAM => self.on_reset(frame.id),
             kind::SETTINGS if !frame.has(flag::ACK) => self.on_settings(frame.payload)?,
             kind::SETTINGS => self.are_settings_acknowledged = true,
@@ -223,6 +230,7 @@ impl Session {
             return Ok(None);
         }
         self.streams.insert(id, stream);
+        self.scheduler.observe(fields);
         Ok(Some(request))
     }
 
@@ -263,6 +271,29 @@ impl Session {
         Ok(())
     }
 
+    /// The tree of RFC 7540 is ignored. But Chromium sends no PRIORITY_UPDATE over HTTP/2. It raises an image that comes into view
+    /// with an exclusive dependency, whose weight stands for the new urgency.
+    fn on_priority(&mut self, frame: &Frame<'_>) -> Result<(), Code> {
+        require(u31(frame.payload) != frame.id, Code::Protocol)?;
+        let is_exclusive = frame.payload[0] & 0x80 != 0;
+        if is_exclusive
+            && let Some(urgency) = CHROMIUM_WEIGHTS.iter().position(|weight| *weight == frame.payload[4])
+        {
+            self.scheduler.update_urgency(frame.id.into(), urgency as u8);
+        }
+        Ok(())
+    }
+
+    /// RFC 9218 section 7.1.
+    fn on_priority_update(&mut self, payload: &[u8]) -> Result<(), Code> {
+        let id = u31(payload);
+        require(id % 2 == 1, Code::Protocol)?;
+        if id > self.last_id || self.has_stream(id) {
+            self.scheduler.update(id.into(), Priority::parse(&payload[4..]));
+        }
+        Ok(())
+    }
+
     fn on_reset(&mut self, id: u32) {
         if self.streams.get(&id).is_some_and(Stream::is_active)
             && self.remove(id).is_some_and(|stream| !stream.is_response_complete)
@@ -289,7 +320,10 @@ impl Session {
         }
         let change = self.initial_send_window - before;
         if change != 0 {
-            self.streams.values_mut().try_for_each(|stream| grow(&mut stream.send_window, change))?;
+            for (id, stream) in &mut self.streams {
+                grow(&mut stream.send_window, change)?;
+                stream.update_queue(*id, &mut self.scheduler);
+            }
         }
         self.output.frame(kind::SETTINGS, flag::ACK, 0, &[]);
         Ok(())
@@ -298,15 +332,12 @@ impl Session {
     fn on_window_update(&mut self, id: u32, bytes: u32) -> Result<(), Code> {
         let update = |window: &mut i64| require(bytes > 0, Code::Protocol).and(grow(window, bytes.into()));
         if id == 0 {
-            let was_closed = self.send_window == 0;
             update(&mut self.send_window)?;
-            if was_closed {
-                self.schedule();
+        } else if let Some(stream) = self.streams.get_mut(&id) {
+            match update(&mut stream.send_window) {
+                Ok(()) => stream.update_queue(id, &mut self.scheduler),
+                Err(code) => self.stream_error(id, code),
             }
-        } else if let Some(Err(code)) =
-            self.streams.get_mut(&id).map(|stream| update(&mut stream.send_window))
-        {
-            self.stream_error(id, code);
         }
         Ok(())
     }

@@ -1,18 +1,14 @@
-//! The state of a connection and its streams, and everything that the server sends.
+//! The state of a connection and its streams, and all that the server sends but bodies.
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    ops::Range,
     task::{Context, Poll, Waker},
 };
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{
-    Code, FRAME_HEADER_BYTES, Output, PAYLOAD_BYTES_MAX, U31_MAX, flag, hpack::Table, kind,
-    receive::Expected, setting,
-};
-use crate::{FieldList, http3::priority};
+use super::{Code, Output, PAYLOAD_BYTES_MAX, U31_MAX, flag, hpack::Table, kind, receive::Expected, setting};
+use crate::priority::Scheduler;
 
 /// A client may send this many bytes of one body before they are read, until [`Session::widen`] allows more.
 pub const STREAM_WINDOW: u32 = 256 << 10;
@@ -30,7 +26,7 @@ pub(super) const SHUTDOWN_PING: &[u8] = b"shutdown";
 pub struct Limits {
     pub streams_max: u32,
     pub head_bytes_max: usize,
-    /// The session frames response bodies until this many bytes wait for the transport.
+    /// The session frames response bodies until at most this many bytes wait for the transport.
     pub output_bytes: usize,
 }
 
@@ -55,10 +51,11 @@ pub struct Session {
     pub(super) send_window: i64,
     pub(super) initial_send_window: i64,
     pub(super) receive_window: ReceiveWindow,
-    /// The ids that have not had their turn in this round of the round robin. New streams wait for the next round.
-    round: Range<u32>,
+    pub(super) scheduler: Scheduler,
+    /// Bodies are framed until the output has this length.
+    pub(super) batch_bytes: usize,
     /// The payload bytes of all DATA frames so far.
-    data_bytes: u64,
+    pub(super) data_bytes: u64,
     /// Scratch space for the encoder.
     block: BytesMut,
 }
@@ -83,12 +80,12 @@ pub(super) struct Stream {
     pub is_body_unwanted: bool,
     pub reader: Waiter,
     pub send_window: i64,
-    unsent: Bytes,
-    /// From 0, the most urgent, to 7 (RFC 9218).
-    urgency: u8,
-    ends_with_unsent: bool,
+    pub unsent: Bytes,
+    pub ends_with_unsent: bool,
+    /// Whether the stream is in the scheduler's queue.
+    pub is_queued: bool,
     pub is_response_complete: bool,
-    sender: Waiter,
+    pub sender: Waiter,
 }
 
 impl Stream {
@@ -97,7 +94,6 @@ impl Stream {
             send_window,
             length_left,
             receive_window: ReceiveWindow::new(STREAM_WINDOW),
-            urgency: priority::DEFAULT,
             ..Self::default()
         }
     }
@@ -105,10 +101,6 @@ impl Stream {
     /// Only such streams count against SETTINGS_MAX_CONCURRENT_STREAMS.
     pub fn is_active(&self) -> bool {
         !(self.is_request_complete && self.is_response_complete)
-    }
-
-    fn can_send(&self) -> bool {
-        !self.unsent.is_empty() && self.send_window > 0
     }
 }
 
@@ -175,6 +167,8 @@ impl Session {
             (setting::MAX_CONCURRENT_STREAMS, limits.streams_max),
             (setting::INITIAL_WINDOW_SIZE, STREAM_WINDOW),
             (setting::MAX_HEADER_LIST_SIZE, u32::try_from(limits.head_bytes_max).unwrap_or(u32::MAX)),
+            // Without it, a client may stop sending PRIORITY_UPDATE (RFC 9218 section 2.1.1).
+            (setting::NO_RFC7540_PRIORITIES, 1),
         ];
         let settings = settings.map(|(name, value)| [&name.to_be_bytes()[..], &value.to_be_bytes()].concat());
         let mut output = Output::default();
@@ -195,22 +189,22 @@ impl Session {
             send_window: DEFAULT_WINDOW.into(),
             initial_send_window: DEFAULT_WINDOW.into(),
             receive_window: ReceiveWindow::new(CONNECTION_WINDOW),
-            round: 0..0,
+            scheduler: Scheduler::default(),
+            batch_bytes: limits.output_bytes,
             data_bytes: 0,
             block: BytesMut::new(),
         }
     }
 
-    /// Exchanges the waiting frames for `drained`, which must be empty.
+    /// Frames the next batch, and exchanges it for `drained`, which must be empty. This fixes the order of its bytes, so call it
+    /// only when the transport needs them.
     pub fn swap_output(&mut self, drained: &mut Output) {
         self.schedule();
         std::mem::swap(&mut self.output, drained);
-        // Streams that have waited get the free space before new ones.
-        self.schedule();
     }
 
     pub fn has_output(&self) -> bool {
-        self.output.has_remaining()
+        self.output.has_remaining() || self.has_backlog()
     }
 
     /// A congested session takes no input until its output is written.
@@ -267,6 +261,7 @@ impl Session {
         self.refuse_new_streams(code);
         self.expected = Expected::Nothing;
         self.streams.clear();
+        self.scheduler = Scheduler::default();
     }
 
     /// Frees the buffers that hold nothing.
@@ -285,45 +280,6 @@ impl Session {
 
     fn send_goaway(&mut self, last: u32, code: Code) {
         self.output.frame(kind::GOAWAY, 0, 0, [last, code as u32].map(u32::to_be_bytes).as_flattened());
-    }
-
-    /// Lets the most urgent streams send one frame each in turn, as far as windows and space allow.
-    pub(super) fn schedule(&mut self) {
-        while self.data_room() > 0 {
-            let ready = self.streams.values().filter(|stream| stream.can_send());
-            let Some(urgency) = ready.map(|stream| stream.urgency).min() else { return };
-            let is_next = |stream: &Stream| stream.can_send() && stream.urgency == urgency;
-            let next = [self.round.clone(), 0..self.last_id + 1].into_iter().find_map(|round| {
-                let (id, _) = self.streams.range(round.clone()).find(|(_, stream)| is_next(stream))?;
-                Some((*id, round.end))
-            });
-            let Some((id, end)) = next else { return };
-            self.round = id + 1..end;
-            self.frame_data(id);
-        }
-    }
-
-    fn data_room(&self) -> usize {
-        let space = self.limits.output_bytes.saturating_sub(self.output.remaining() + FRAME_HEADER_BYTES);
-        space.min(PAYLOAD_BYTES_MAX).min(self.send_window as usize)
-    }
-
-    /// Returns whether the stream sent a frame and has more.
-    fn frame_data(&mut self, id: u32) -> bool {
-        let room = self.data_room();
-        let Some(stream) = self.streams.get_mut(&id) else { return false };
-        let bytes = stream.unsent.len().min(room).min(stream.send_window.max(0) as usize);
-        let is_last = stream.ends_with_unsent && bytes == stream.unsent.len();
-        if bytes == 0 && !is_last {
-            return false;
-        }
-        stream.send_window -= bytes as i64;
-        self.send_window -= bytes as i64;
-        self.data_bytes += bytes as u64;
-        stream.is_response_complete = is_last;
-        self.output.data(if is_last { flag::END_STREAM } else { 0 }, id, stream.unsent.split_to(bytes));
-        stream.sender.wake();
-        !stream.unsent.is_empty()
     }
 }
 
@@ -347,28 +303,6 @@ impl Session {
         }
         self.output.frame(kind, flags | flag::END_HEADERS, id, rest);
         Ok(())
-    }
-
-    /// Queues a part of a body, and returns how many bytes of it have to wait. The caller sends nothing more on the stream until
-    /// [`Self::poll_unsent`] returns zero.
-    pub fn send_data(&mut self, id: u32, data: Bytes, is_last: bool) -> Result<usize, StreamGone> {
-        let stream = self.stream(id)?;
-        (stream.unsent, stream.ends_with_unsent) = (data, is_last);
-        while self.frame_data(id) {}
-        Ok(self.stream(id)?.unsent.len())
-    }
-
-    /// Reads the `priority` of a request whose response has to wait for others, and then that of the response.
-    pub fn prioritise(&mut self, id: u32, fields: &FieldList) {
-        if let Some(urgency) = priority::stated_urgency(fields)
-            && let Ok(stream) = self.stream(id)
-        {
-            stream.urgency = urgency;
-        }
-    }
-
-    pub fn urgency(&self, id: u32) -> u8 {
-        self.streams.get(&id).map_or(priority::DEFAULT, |stream| stream.urgency)
     }
 
     /// Returns the number of bytes that still wait, once it is lower than `known`.
@@ -452,6 +386,7 @@ impl Session {
 
     pub(super) fn remove(&mut self, id: u32) -> Option<Stream> {
         let stream = self.streams.remove(&id)?;
+        self.scheduler.close(id.into());
         self.receive_window.release(stream.unread.len(), 0, &mut self.output);
         Some(stream)
     }

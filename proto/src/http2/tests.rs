@@ -1,5 +1,7 @@
 //! `tests/tests/protocols/http2_conformance` checks each clause of the RFC against a node. These tests cover bounds and bookkeeping.
 
+mod order;
+
 use std::task::{Context, Waker};
 
 use bytes::{Buf, BytesMut};
@@ -190,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn any_frame_is_accepted_or_answered_with_goaway(frames in vec((0..11_u8, any::<u8>(), 0..6_u32, vec(prop_oneof![0..5_u8, any::<u8>()], 0..13)), 200)) {
+    fn any_frame_is_accepted_or_answered_with_goaway(frames in vec((prop_oneof![11 => 0..11_u8, 1 => Just(kind::PRIORITY_UPDATE)], any::<u8>(), 0..6_u32, vec(prop_oneof![0..5_u8, any::<u8>()], 0..13)), 200)) {
         let mut client = Client::new();
         for (kind, flags, id, payload) in frames {
             let sent = client.send(kind, flags, id, &payload);

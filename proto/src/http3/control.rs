@@ -8,6 +8,7 @@ use super::{
     frames::{Frame, Frames},
     put_varint, take_varint,
 };
+use crate::priority::Priority;
 
 /// `SETTINGS_MAX_FIELD_SECTION_SIZE`.
 const MAX_FIELD_SECTION_SIZE: u64 = 0x6;
@@ -67,7 +68,7 @@ pub fn goaway(id: u64) -> Bytes {
     out.freeze()
 }
 
-/// The control stream of a client. It is checked; nothing that a client says there matters to a server that pushes nothing.
+/// The control stream of a client. It is checked, and only its priorities matter to a server that pushes nothing.
 #[derive(Debug)]
 pub struct Control {
     frames: Frames,
@@ -82,7 +83,8 @@ impl Default for Control {
 }
 
 impl Control {
-    pub fn take(&mut self, mut input: Bytes) -> Result<(), Code> {
+    /// Reads the next bytes, and calls `update` with the stream id and the priority of each PRIORITY_UPDATE.
+    pub fn take(&mut self, mut input: Bytes, mut update: impl FnMut(u64, Priority)) -> Result<(), Code> {
         while let Some(frame) = self.frames.next(&mut input)? {
             match frame {
                 Frame::Settings(settings) => check_settings(&settings)?,
@@ -97,6 +99,15 @@ impl Control {
                     if id > std::mem::replace(&mut self.pushes_end, id) {
                         return Err(Code::Id);
                     }
+                }
+                Frame::PriorityUpdate(payload) => {
+                    let mut value = &payload[..];
+                    let id = take_varint(&mut value).ok_or(Code::Frame)?;
+                    // Only every fourth stream carries a request (RFC 9000 section 2.1).
+                    if !id.is_multiple_of(4) {
+                        return Err(Code::Id);
+                    }
+                    update(id, Priority::parse(value));
                 }
                 // No push was promised that could be cancelled.
                 Frame::CancelPush(id) => return sole_varint(&id).and(Err(Code::Id)),

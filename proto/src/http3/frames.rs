@@ -10,8 +10,9 @@ const CANCEL_PUSH: u64 = 0x3;
 const SETTINGS: u64 = 0x4;
 const GOAWAY: u64 = 0x7;
 const MAX_PUSH_ID: u64 = 0xd;
-/// The frame types for requests and for pushes (RFC 9218 section 7.2).
-const PRIORITY_UPDATE: std::ops::RangeInclusive<u64> = 0xf0700..=0xf0701;
+/// RFC 9218 section 7.2.
+const PRIORITY_UPDATE: u64 = 0xf0700;
+const PUSH_PRIORITY_UPDATE: u64 = 0xf0701;
 /// Longest that a frame of the control stream may be, in bytes. Those in use are far shorter.
 const CONTROL_BYTES_MAX: usize = 4096;
 
@@ -32,6 +33,8 @@ pub enum Frame {
     MaxPushId(Bytes),
     /// The peer does not want a push.
     CancelPush(Bytes),
+    /// The id of a request, and its new priority.
+    PriorityUpdate(Bytes),
 }
 
 /// An incremental frame parser for one stream.
@@ -160,9 +163,9 @@ impl Frames {
                 CONTROL_BYTES_MAX
             }
             (ControlStart, _) => return Err(Code::MissingSettings),
-            (Control, GOAWAY | MAX_PUSH_ID | CANCEL_PUSH) => CONTROL_BYTES_MAX,
-            // A hint, which may be ignored.
-            (Control, kind) if PRIORITY_UPDATE.contains(&kind) => return Ok(State::Skipped { left: length }),
+            (Control, GOAWAY | MAX_PUSH_ID | CANCEL_PUSH | PRIORITY_UPDATE) => CONTROL_BYTES_MAX,
+            // No push was promised.
+            (Control, PUSH_PRIORITY_UPDATE) => return Err(Code::Id),
             (MessageStart, HEADERS) => {
                 self.place = Body;
                 self.headers_bytes_max
@@ -174,7 +177,7 @@ impl Frames {
             (Body, DATA) => return Ok(State::Data { left: length }),
             // Pushes come from servers, and those of HTTP/2 that have no successor are reserved (section 7.2.8).
             (_, DATA..=0x9 | MAX_PUSH_ID) => return Err(Code::FrameUnexpected),
-            (_, kind) if PRIORITY_UPDATE.contains(&kind) => return Err(Code::FrameUnexpected),
+            (_, PRIORITY_UPDATE | PUSH_PRIORITY_UPDATE) => return Err(Code::FrameUnexpected),
             // Unknown frame types are skipped (section 9).
             _ => return Ok(State::Skipped { left: length }),
         };
@@ -198,6 +201,7 @@ fn whole(kind: u64, payload: Bytes) -> Frame {
         SETTINGS => Frame::Settings(payload),
         GOAWAY => Frame::Goaway(payload),
         MAX_PUSH_ID => Frame::MaxPushId(payload),
+        PRIORITY_UPDATE => Frame::PriorityUpdate(payload),
         _ => Frame::CancelPush(payload),
     }
 }

@@ -12,13 +12,11 @@
 //! | [`control`] | the client's unidirectional streams |
 //! | [`fields`] | field sections, read and written |
 //! | [`request`] | from a field section to a request head |
-//! | [`priority`] | how soon a client wants the response |
 
 pub mod control;
 pub mod fields;
 pub mod frames;
 pub(crate) mod huffman;
-pub mod priority;
 pub mod request;
 mod static_table;
 #[cfg(test)]

@@ -141,6 +141,9 @@ fn a_control_stream_carries_only_permitted_frames() {
         (all(&[settings(b""), id(0x7, 3), id(0x7, 4)]), Err(Code::Id)),
         (all(&[settings(b""), id(0x3, 0)]), Err(Code::Id)),
         (all(&[settings(b""), frame(0x7, b"\0\0")]), Err(Code::Frame)),
+        (all(&[settings(b""), frame(0xf0700, b"\x02u=0")]), Err(Code::Id)),
+        (all(&[settings(b""), frame(0xf0701, b"\0u=0")]), Err(Code::Id)),
+        (all(&[settings(b""), frame(0xf0700, b"")]), Err(Code::Frame)),
         (settings(b"\x06"), Err(Code::Frame)),
         (settings(b"\x02\x00"), Err(Code::Settings)),
         (settings(b"\x06\x00\x06\x01"), Err(Code::Settings)),
@@ -148,7 +151,9 @@ fn a_control_stream_carries_only_permitted_frames() {
         let taken = stream
             .chunks(3)
             .map(Bytes::copy_from_slice)
-            .try_fold(Control::default(), |mut control, piece| control.take(piece).map(|()| control));
+            .try_fold(Control::default(), |mut control, piece| {
+                control.take(piece, |_, _| {}).map(|()| control)
+            });
         assert_eq!(taken.map(drop), expected, "{stream:?}");
     }
 }
@@ -174,9 +179,9 @@ fn our_own_control_stream_passes_our_parser() {
     let greeting = greeting(32 << 10);
     assert_eq!(greeting[0], 0, "it is a control stream");
     let mut control = Control::default();
-    assert_eq!(control.take(greeting.slice(1..)), Ok(()));
-    assert_eq!(control.take(goaway((1 << 62) - 4)), Ok(()));
-    assert_eq!(control.take(goaway(8)), Ok(()));
+    assert_eq!(control.take(greeting.slice(1..), |_, _| {}), Ok(()));
+    assert_eq!(control.take(goaway((1 << 62) - 4), |_, _| {}), Ok(()));
+    assert_eq!(control.take(goaway(8), |_, _| {}), Ok(()));
 }
 
 #[test]
@@ -299,7 +304,7 @@ proptest! {
         let whole = read(Frames::of_message(bytes_max), &stream, usize::MAX).map(|(frames, _)| frames);
         let pieces = read(Frames::of_message(bytes_max), &stream, piece_bytes).map(|(frames, _)| frames);
         prop_assert_eq!(whole, pieces);
-        let _ = Control::default().take(Bytes::from(stream.clone()));
+        let _ = Control::default().take(Bytes::from(stream.clone()), |_, _| {});
         if let Ok(fields) = Fields::read(stream.into(), bytes_max) {
             let bytes: usize = fields.flatten().map(|field| field.name.len() + field.value.len() + 32).sum();
             prop_assert!(bytes <= bytes_max);

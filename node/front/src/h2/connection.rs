@@ -27,6 +27,7 @@ use tokio::{
 use tokio_util::io::{poll_read_buf, poll_write_buf};
 
 use super::{
+    pacing::Pacing,
     stream::{self, SharedSession, StreamRef},
     upload::Uploads,
 };
@@ -55,15 +56,18 @@ thread_local! {
 /// Serves a connection to its end. The caller has already read `unread` from it.
 pub(crate) async fn serve<T: Transport>(io: T, unread: Bytes, client: Arc<Client>) {
     let limits = &client.shared.limits;
-    let session = Session::new(Limits {
+    let pacing = Pacing::default();
+    let mut session = Session::new(Limits {
         streams_max: limits.streams_max,
         head_bytes_max: limits.head_bytes_max,
         output_bytes: client.shared.write_buffer_bytes(),
     });
+    session.set_batch_bytes(pacing.buffers().batch_bytes());
     let mut connection = Connection {
         io,
         input: unread.into(),
         output: Output::default(),
+        pacing,
         shared: Arc::new(SharedSession {
             session: Mutex::new(session),
             writer: AtomicWaker::new(),
@@ -88,8 +92,9 @@ pub(crate) async fn serve<T: Transport>(io: T, unread: Bytes, client: Arc<Client
 struct Connection<T> {
     io: T,
     input: BytesMut,
-    /// The frames that are being written. The session collects the next ones meanwhile.
+    /// The frames that are being written.
     output: Output,
+    pacing: Pacing,
     shared: Arc<SharedSession>,
     tasks: JoinSet<()>,
     idle_since: Instant,
@@ -152,12 +157,9 @@ impl<T: Transport> Connection<T> {
             if !self.input.is_empty() {
                 REQUEST.with_borrow_mut(|fields| self.dispatch(fields));
             }
-            let mut session = self.shared.session.lock();
-            let may_read = !session.is_finished() && !session.is_congested();
-            if !self.output.has_remaining() {
-                session.swap_output(&mut self.output);
-            }
+            let session = self.shared.session.lock();
             let is_finished = session.is_finished();
+            let may_read = !is_finished && !session.is_congested();
             drop(session);
             let written = self.poll_write(cx)?;
             if is_finished && written == Poll::Ready(0) {
@@ -172,18 +174,52 @@ impl<T: Transport> Connection<T> {
 
     /// Returns the number of bytes written, or zero once everything is flushed.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let has_output = self.output.has_remaining();
-        let written = match has_output {
-            true => poll_write_buf(Pin::new(&mut self.io), cx, &mut self.output)?,
-            false => Pin::new(&mut self.io).poll_flush(cx)?.map(|()| 0),
-        };
-        let Poll::Ready(bytes) = written else {
+        let Poll::Ready(bytes) = self.poll_write_batch(cx)? else {
             self.rate_guard.waits();
             return Poll::Pending;
         };
         self.rate_guard.came(bytes);
+        self.pacing.count_written(bytes);
         self.shared.client.shared.counters.bytes_out.add(bytes as u64);
-        Poll::Ready(if has_output && bytes == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(bytes) })
+        Poll::Ready(Ok(bytes))
+    }
+
+    /// Writes more of the current batch of frames, or begins the next.
+    fn poll_write_batch(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if !self.output.has_remaining() {
+            ready!(self.poll_next_batch(cx))?;
+        }
+        let before = self.output.remaining();
+        if before == 0 {
+            return Poll::Ready(Ok(0));
+        }
+
+        if let Some(bytes) = self.pacing.buffers().short_record_bytes() {
+            // The write below adds the last record, and sends all with one system call.
+            while self.output.remaining() > bytes && self.io.buffer_record(&mut self.output, bytes)? > 0 {}
+        }
+        let written = poll_write_buf(Pin::new(&mut self.io), cx, &mut self.output)?;
+        match before - self.output.remaining() {
+            0 => written.map(|_| Err(io::ErrorKind::WriteZero.into())),
+            bytes => Poll::Ready(Ok(bytes)),
+        }
+    }
+
+    /// Takes the next frames from the session, once TLS and the kernel have sent most of the earlier ones.
+    fn poll_next_batch(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.io).poll_flush(cx))?;
+        let session = self.shared.session.lock();
+        if !session.has_output() {
+            return Poll::Ready(Ok(()));
+        }
+        let has_backlog = session.has_backlog();
+        drop(session);
+
+        ready!(self.pacing.poll_ready(cx, self.io.socket(), has_backlog))?;
+        let mut session = self.shared.session.lock();
+        session.set_batch_bytes(self.pacing.buffers().batch_bytes());
+        session.swap_output(&mut self.output);
+        Poll::Ready(Ok(()))
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -330,11 +366,13 @@ fn accept(
         };
     let length = data.len();
     session.send_fields(id, lines(Some(&status), &response), length == 0).ok()?;
+    if length > 0 && !session.is_clear_for(id, length) {
+        session.prioritise(id, fields);
+        session.prioritise_response(id, &response);
+    }
     let unsent = if length == 0 { 0 } else { session.send_data(id, data, true).ok()? };
     body.sent(length - unsent);
     if unsent > 0 {
-        session.prioritise(id, fields);
-        session.prioritise(id, &response);
         return Some(Work::Finish(body, unsent));
     }
     body.finish();

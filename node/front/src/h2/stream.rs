@@ -77,9 +77,10 @@ pub(super) async fn serve(stream: StreamRef, started: Started) {
 /// Waits until the session has sent the last `unsent` bytes of a hit.
 pub(super) async fn finish(stream: StreamRef, mut body: ClientBody, unsent: usize) {
     let mut sender = ResponseSender::new(&stream);
-    let sent = sender.drain(body.bytes().map_or(unsent, |bytes| bytes as usize), unsent).await;
+    let mut left = unsent;
+    let sent = sender.drain(body.bytes().map_or(unsent, |bytes| bytes as usize), &mut left).await;
+    body.sent(unsent - left);
     if sent.is_ok() {
-        body.sent(unsent);
         body.finish();
     }
     stream::ended(sent, &stream.shared.client.shared);
@@ -134,11 +135,11 @@ impl<'a> ResponseSender<'a> {
         Self { stream, timer: Timer::default(), rate_guard: SlowReaderGuard::default(), has_continued: false }
     }
 
-    /// Waits until the client has room for the last `unsent` bytes of a piece of `length` bytes.
-    async fn drain(&mut self, length: usize, mut unsent: usize) -> Result<(), Abort> {
+    /// Waits until the client has room for the last `unsent` bytes of a piece of `length` bytes, and counts them down.
+    async fn drain(&mut self, length: usize, unsent: &mut usize) -> Result<(), Abort> {
         let limits = &self.stream.shared.client.shared.limits;
-        self.rate_guard.moved(length - unsent);
-        while unsent > 0 {
+        self.rate_guard.moved(length - *unsent);
+        while *unsent > 0 {
             if self.rate_guard.reads_too_slowly(limits) {
                 return Err(Abort::WriteRate);
             }
@@ -147,21 +148,21 @@ impl<'a> ResponseSender<'a> {
             let (had_window, before) =
                 self.stream.with(|session, id| (session.has_window(id), session.data_bytes()));
             let left =
-                poll_fn(|cx| match self.stream.with(|session, id| session.poll_unsent(cx, id, unsent)) {
-                    Poll::Pending => self.timer.poll_expired(cx).map(|()| Ok(unsent)),
+                poll_fn(|cx| match self.stream.with(|session, id| session.poll_unsent(cx, id, *unsent)) {
+                    Poll::Pending => self.timer.poll_expired(cx).map(|()| Ok(*unsent)),
                     left => left,
                 })
                 .await?;
             // A stream with an open window only waited for its turn, so the progress of the whole connection counts for it.
             let of_all =
                 if had_window { self.stream.with(|session, _| session.data_bytes()) - before } else { 0 };
-            match (unsent - left).max(of_all as usize) {
+            match (*unsent - left).max(of_all as usize) {
                 // The connection's task judges a socket that takes nothing.
                 0 if had_window && self.stream.with(|session, _| session.has_output()) => {}
                 0 => return Err(Abort::WriteIdle),
                 bytes => self.rate_guard.came(bytes),
             }
-            unsent = left;
+            *unsent = left;
         }
         Ok(())
     }
@@ -173,7 +174,7 @@ impl Wire for ResponseSender<'_> {
     }
 
     fn prioritise(&mut self, fields: &FieldList) {
-        self.stream.with(|session, id| session.prioritise(id, fields));
+        self.stream.with(|session, id| session.prioritise_response(id, fields));
     }
 
     fn inform(&mut self, status: StatusCode, fields: &FieldList) {
@@ -190,8 +191,8 @@ impl Wire for ResponseSender<'_> {
 
     async fn piece(&mut self, piece: Bytes, is_last: bool) -> Result<(), Abort> {
         let length = piece.len();
-        let unsent = self.stream.with(|session, id| session.send_data(id, piece, is_last))?;
-        self.drain(length, unsent).await
+        let mut unsent = self.stream.with(|session, id| session.send_data(id, piece, is_last))?;
+        self.drain(length, &mut unsent).await
     }
 
     async fn end(&mut self, trailers: Option<FieldList>) -> Result<(), Abort> {

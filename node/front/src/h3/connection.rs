@@ -88,7 +88,8 @@ impl Connection {
     async fn run(mut self, first: Option<(SendStream, RecvStream)>) {
         let link = Arc::clone(&self.link);
         let mut streams = JoinSet::new();
-        let (control_streams, mut hearing) = (Arc::<ControlStreams>::default(), JoinSet::new());
+        let (control_streams, mut helpers) = (Arc::<ControlStreams>::default(), JoinSet::new());
+        helpers.spawn(Arc::clone(&link).write_responses());
         let mut graceful_close = std::pin::pin!(link.client.graceful_close.clone().cancelled_owned());
         self.timer.set(LOOK_EVERY);
         if let Some((send, receive)) = first {
@@ -102,14 +103,14 @@ impl Connection {
                     Err(error) => return self.note_end(&error),
                 },
                 accepted = link.quic.accept_uni() => match accepted {
-                    Ok(stream) => drop(hearing.spawn(read_stream(stream, Arc::clone(&control_streams), Arc::clone(&link)))),
+                    Ok(stream) => drop(helpers.spawn(read_stream(stream, Arc::clone(&control_streams), Arc::clone(&link)))),
                     Err(error) => return self.note_end(&error),
                 },
                 Some(ended) = streams.join_next() => {
                     self.note(ended.unwrap_or(End::Answered));
                     self.idle_since = Instant::now();
                 }
-                Some(_) = hearing.join_next() => {}
+                Some(_) = helpers.join_next() => {}
                 () = &mut graceful_close, if self.goodbye.is_none() => self.send_goaway().await,
                 () = std::future::poll_fn(|cx| self.timer.poll_expired(cx)) => {
                     if self.is_over(streams.is_empty()).await {
@@ -132,7 +133,7 @@ impl Connection {
                 self.note(end);
                 self.idle_since = Instant::now();
             }
-            Answer::Waits(sender, pieces, body) => drop(streams.spawn(stream::finish(sender, pieces, body))),
+            Answer::Waits(sender, body) => drop(streams.spawn(stream::finish(sender, body))),
             Answer::Started(sender, started) => drop(streams.spawn(stream::resume(sender, started))),
             Answer::Incomplete(sender, arriving, head) => {
                 drop(streams.spawn(stream::serve(sender, arriving, head)))

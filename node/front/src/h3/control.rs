@@ -49,7 +49,9 @@ async fn listen(stream: &mut RecvStream, control_streams: &ControlStreams, link:
     let mut control = Control::default();
     let mut decoder = Decoder::default();
     let mut take = |bytes: Bytes| match kind {
-        StreamKind::Control => control.take(bytes),
+        StreamKind::Control => {
+            control.take(bytes, |id, priority| link.outbox.lock().scheduler.update(id, priority))
+        }
         StreamKind::Encoder => Encoder.take(&bytes),
         _ => decoder.take(&bytes),
     };

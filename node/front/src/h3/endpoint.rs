@@ -19,7 +19,7 @@ use starling_base::{
     listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained},
     secret::ClusterSecret,
 };
-use starling_proto::http3::Code;
+use starling_proto::{http3::Code, priority::QuicWindow};
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
@@ -27,7 +27,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Handshake, Link, SEND_WINDOW, connection, number,
+    Handshake, Link, connection, number,
     sockets::{self, SocketIds},
     upload::{CONNECTION_WINDOW, STREAM_WINDOW},
 };
@@ -139,7 +139,7 @@ fn transport(limits: &Limits) -> TransportConfig {
         .datagram_receive_buffer_size(None)
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
-        .send_window(*SEND_WINDOW.start());
+        .send_window(QuicWindow::INITIAL.bytes());
     transport
 }
 

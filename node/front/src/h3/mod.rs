@@ -11,20 +11,19 @@
 //! | [`control`] | the client's unidirectional streams |
 //! | [`request_reader`] | a request, frame by frame |
 //! | [`stream`] | one request stream on `quinn` |
+//! | [`outbox`] | the order in which responses enter the send window |
 //! | [`upload`] | the receive windows |
 
 mod connection;
 mod control;
 mod endpoint;
+mod outbox;
 mod request_reader;
 pub(crate) mod sockets;
 mod stream;
 mod upload;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::{future::poll_fn, sync::Arc, task::Poll};
 
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -32,14 +31,8 @@ use quinn::VarInt;
 use starling_proto::http3::Code;
 
 pub(super) use self::endpoint::{ListenError, Listener, QuicAcceptor};
-use self::upload::Uploads;
+use self::{outbox::Outbox, upload::Uploads};
 use super::client::Client;
-
-/// Bounds on unacknowledged bytes per client. The window grows with the path's capacity.
-const SEND_WINDOW: std::ops::RangeInclusive<u64> = (512 << 10)..=(16 << 20);
-
-/// The starts of responses may exceed the send window by this much in all.
-const HEADROOM_BYTES: u64 = 512 << 10;
 
 /// Ready once the handshake is over, whatever came of it.
 type Handshake = Shared<BoxFuture<'static, bool>>;
@@ -49,15 +42,15 @@ struct Link {
     quic: quinn::Connection,
     client: Arc<Client>,
     handshake: Handshake,
-    /// Bytes accepted across all responses, so that a stream queued behind others does not count as a slow reader.
-    taken: AtomicU64,
+    outbox: Mutex<Outbox>,
     uploads: Mutex<Uploads>,
 }
 
 impl Link {
     fn new(quic: quinn::Connection, client: Arc<Client>, handshake: Handshake) -> Self {
         let uploads = Mutex::new(Uploads::new(&client.shared.window_budget));
-        Self { quic, client, handshake, taken: AtomicU64::new(0), uploads }
+        let outbox = Mutex::new(Outbox::new(quic.clone(), Arc::clone(&client)));
+        Self { quic, client, handshake, outbox, uploads }
     }
 
     /// Waits for the handshake, and returns whether it succeeded.
@@ -75,19 +68,13 @@ impl Link {
         }
     }
 
-    fn took(&self, bytes: usize) {
-        self.taken.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.client.shared.counters.bytes_out.add(bytes as u64);
-    }
-
-    fn taken(&self) -> u64 {
-        self.taken.load(Ordering::Relaxed)
-    }
-
-    /// Sizes the send window to the path's capacity. Less would limit throughput, and more would waste memory.
-    fn fit_send_window(&self, headroom: u64) {
-        let carried = self.quic.stats().path.cwnd;
-        self.quic.set_send_window((2 * carried).clamp(*SEND_WINDOW.start(), *SEND_WINDOW.end()) + headroom);
+    /// Writes the responses that have to wait, until it is cancelled.
+    async fn write_responses(self: Arc<Self>) {
+        poll_fn(|cx| {
+            self.outbox.lock().write_queue(cx);
+            Poll::Pending
+        })
+        .await
     }
 }
 

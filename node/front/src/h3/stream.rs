@@ -2,7 +2,7 @@
 
 use std::{
     future::{Future, poll_fn},
-    pin::{Pin, pin},
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
     time::Duration,
@@ -11,16 +11,16 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Method, StatusCode, Version};
-use quinn::{SendStream, WriteError};
+use quinn::SendStream;
 use starling_base::handler::{ClientBody, Response};
 use starling_proto::{
     FieldList,
-    http3::{Code, fields::Writer, priority, request::CheckedHead},
+    http3::{Code, fields::Writer, request::CheckedHead},
 };
 use tokio::time::{Instant, timeout};
 
 use super::{
-    HEADROOM_BYTES, Link, number,
+    Link, number,
     request_reader::{Fault, RequestReader},
     upload::{self, RequestBody},
 };
@@ -32,9 +32,6 @@ use crate::{
     timer::Timer,
 };
 
-/// This much of each response need not wait for room in the connection's send window.
-const START_BYTES: u64 = 64 << 10;
-
 /// A request head, or why there is none.
 type Head = Result<CheckedHead, Fault>;
 
@@ -44,7 +41,7 @@ pub(super) enum Answer {
     /// The response was sent or cancelled.
     Ended(End),
     /// The response is partly sent, and the rest waits for the client.
-    Waits(ResponseSender, [Bytes; 2], ClientBody),
+    Waits(ResponseSender, ClientBody),
     /// The response is not all there.
     Started(ResponseSender, Started),
     /// The request has not all arrived, or must wait for the handshake.
@@ -67,7 +64,7 @@ pub(super) fn begin(mut sender: ResponseSender, mut arriving: RequestReader) -> 
     if arriving.is_early() {
         mark_early(&mut head, &link);
     }
-    sender.prioritise(&head.fields);
+    link.outbox.lock().scheduler.open(sender.id, &head.fields);
     let started = Started::new(Ok(head), false, Version::HTTP_3, &link.client);
     let (Response { status, fields, body }, data) = match started.into_whole(&link.client) {
         Ok(whole) => whole,
@@ -78,14 +75,13 @@ pub(super) fn begin(mut sender: ResponseSender, mut arriving: RequestReader) -> 
         sender.prioritise(&fields);
         writer.begin_data(data.len());
     }
-    let mut pieces = [writer.take(), data];
-    match sender.poll_write(&mut cx, &mut pieces) {
+    match sender.send([writer.take(), data]) {
         Poll::Ready(Ok(())) => {
             sender.finish(body);
             Answer::Ended(End::Answered)
         }
         Poll::Ready(Err(abort)) => Answer::Ended(stream::ended(Err(abort), &link.client.shared)),
-        Poll::Pending => Answer::Waits(sender, pieces, body),
+        Poll::Pending => Answer::Waits(sender, body),
     }
 }
 
@@ -96,8 +92,8 @@ pub(super) async fn resume(mut sender: ResponseSender, started: Started) -> End 
 }
 
 /// Sends the rest of a response from memory.
-pub(super) async fn finish(mut sender: ResponseSender, mut pieces: [Bytes; 2], body: ClientBody) -> End {
-    let sent = sender.write(&mut pieces).await;
+pub(super) async fn finish(mut sender: ResponseSender, body: ClientBody) -> End {
+    let sent = sender.flush().await;
     match sent {
         Ok(()) => sender.finish(body),
         Err(cut) => sender.reset(cut),
@@ -124,7 +120,7 @@ pub(super) async fn serve(
             if arriving.is_early() && !mark_early(&mut head, &link) && !link.is_proven().await {
                 return End::Cancelled;
             }
-            sender.prioritise(&head.fields);
+            link.outbox.lock().scheduler.open(sender.id, &head.fields);
             match has_body(&mut arriving, &head, head_timeout).await {
                 Ok(has_body) => (Started::new(Ok(head), has_body, Version::HTTP_3, &link.client), has_body),
                 Err(refusal) => (Started::refused(refusal, head.method == Method::HEAD), false),
@@ -183,88 +179,81 @@ fn headers_frame(status: Option<StatusCode>, fields: &FieldList) -> Writer {
 /// The sending half of a stream. Dropping it early resets the stream, so that a truncated response does not look
 /// complete.
 pub(super) struct ResponseSender {
-    stream: SendStream,
+    /// The stream's id in the connection's outbox.
+    id: u64,
     link: Arc<Link>,
-    /// An interim response that the client did not take at once.
-    unsent: Bytes,
     gone: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     timer: Timer,
     rate_guard: SlowReaderGuard,
-    /// Bytes that the client has accepted.
-    taken: u64,
-    urgency: u8,
-    is_over: bool,
+    /// The bytes that `rate_guard` knows of.
+    counted_bytes: u64,
 }
 
 impl ResponseSender {
     pub(super) fn new(stream: SendStream, link: Arc<Link>) -> Self {
-        let (timer, rate_guard) = (Timer::default(), SlowReaderGuard::default());
+        let id = link.outbox.lock().insert(stream);
         Self {
-            stream,
+            id,
             link,
-            unsent: Bytes::new(),
             gone: None,
-            timer,
-            rate_guard,
-            taken: 0,
-            urgency: priority::DEFAULT,
-            is_over: false,
+            timer: Timer::default(),
+            rate_guard: SlowReaderGuard::default(),
+            counted_bytes: 0,
         }
     }
 
-    /// Writes as much as flow control allows, and removes it from `pieces`.
-    fn poll_write(&mut self, cx: &mut Context<'_>, pieces: &mut [Bytes]) -> Poll<Result<(), Abort>> {
-        while let Some(first) = pieces.iter().position(|piece| !piece.is_empty()) {
-            let polled = pin!(self.stream.write_chunks(&mut pieces[first..])).poll(cx);
-            let written = match polled {
-                Poll::Ready(written) => written.map(|written| written.bytes),
-                Poll::Pending if self.taken < START_BYTES => {
-                    ready!(self.poll_write_ahead(cx, &mut pieces[first]))
-                }
-                Poll::Pending => return Poll::Pending,
-            };
-            let bytes = written.map_err(|_| Abort::ClientGone)?;
-            self.rate_guard.moved(bytes);
-            self.taken += bytes as u64;
-            self.link.took(bytes);
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    /// Writes the start of a response beyond the send window. Writers race for room in that window, and priorities order only
-    /// what is in it, so downloads could keep a small response out for seconds.
-    fn poll_write_ahead(
-        &mut self,
-        cx: &mut Context<'_>,
-        piece: &mut Bytes,
-    ) -> Poll<Result<usize, WriteError>> {
-        let length = piece.len().min((START_BYTES - self.taken) as usize);
-        self.link.fit_send_window(HEADROOM_BYTES);
-        let written = Pin::new(&mut self.stream).poll_write(cx, &piece[..length]);
-        self.link.fit_send_window(0);
-        written.map_ok(|bytes| piece.split_to(bytes).len())
+    /// Hands pieces to the outbox. If the result is pending, [`Self::flush`] must precede the next ones.
+    fn send(&self, pieces: [Bytes; 2]) -> Poll<Result<(), Abort>> {
+        let mut outbox = self.link.outbox.lock();
+        outbox.send(self.id, pieces);
+        outbox.poll_flushed(&Context::from_waker(Waker::noop()), self.id)
     }
 
     /// Writes all pieces, as fast as the client takes them.
-    async fn write(&mut self, pieces: &mut [Bytes]) -> Result<(), Abort> {
+    async fn write(&mut self, pieces: [Bytes; 2]) -> Result<(), Abort> {
+        match self.send(pieces) {
+            Poll::Ready(sent) => sent,
+            Poll::Pending => self.flush().await,
+        }
+    }
+
+    fn has_unsent(&self) -> bool {
+        self.link.outbox.lock().has_unsent(self.id)
+    }
+
+    /// Ready when the stream has written more than `known_bytes`, with whether that was all.
+    fn poll_progress(&mut self, cx: &mut Context<'_>, known_bytes: u64) -> Poll<Result<bool, Abort>> {
+        let mut outbox = self.link.outbox.lock();
+        outbox.write_if_alone(cx, self.id);
+        let is_whole = outbox.poll_flushed(cx, self.id)?.is_ready();
+        if is_whole || outbox.written(self.id).of_stream > known_bytes {
+            return Poll::Ready(Ok(is_whole));
+        }
+        drop(outbox);
+
+        // While the connection's window is full, a write does not report that the client has stopped the stream.
+        if self.poll_gone(cx).is_ready() {
+            return Poll::Ready(Err(Abort::ClientGone));
+        }
+        self.timer.poll_expired(cx).map(|()| Err(Abort::WriteIdle))
+    }
+
+    /// Waits until the outbox has written all of this stream, unless the client is too slow.
+    async fn flush(&mut self) -> Result<(), Abort> {
         let link = Arc::clone(&self.link);
         let limits = &link.client.shared.limits;
         loop {
-            let (since, taken, taken_of_all) = (Instant::now(), self.taken, link.taken());
+            let since = Instant::now();
+            let before = link.outbox.lock().written(self.id);
             self.timer.set(limits.write_idle_timeout);
-            let is_whole = poll_fn(|cx| match self.poll_write(cx, pieces) {
-                // While the connection's window is full, a write does not report that the client has stopped the stream.
-                Poll::Pending if self.poll_gone(cx).is_ready() => Poll::Ready(Err(Abort::ClientGone)),
-                Poll::Pending if self.taken == taken => {
-                    self.timer.poll_expired(cx).map(|()| Err(Abort::WriteIdle))
-                }
-                Poll::Pending => Poll::Ready(Ok(false)),
-                Poll::Ready(written) => Poll::Ready(written.map(|()| true)),
-            })
-            .await;
+            let is_whole = poll_fn(|cx| self.poll_progress(cx, before.of_stream)).await;
             let waited = since.elapsed();
+            let after = link.outbox.lock().written(self.id);
+            self.rate_guard.moved((after.of_stream - self.counted_bytes) as usize);
+            self.counted_bytes = after.of_stream;
+
             // A stream is not slow if the client reads the other streams fast enough.
-            let of_others = u128::from((link.taken() - taken_of_all).saturating_sub(self.taken - taken));
+            let of_others = u128::from(after.of_others - before.of_others);
             let is_behind =
                 of_others > 0 && of_others * 1000 >= u128::from(limits.write_rate_min) * waited.as_millis();
             match is_whole {
@@ -279,7 +268,6 @@ impl ResponseSender {
             if is_whole == Ok(true) {
                 return Ok(());
             }
-            link.fit_send_window(0);
         }
     }
 
@@ -291,43 +279,43 @@ impl ResponseSender {
     }
 
     fn finish_stream(&mut self) {
-        self.is_over = true;
-        // This fails only if the client has cancelled.
-        let _ = self.stream.finish();
+        if let Some(mut stream) = self.link.outbox.lock().remove(self.id) {
+            // This fails only if the client has cancelled.
+            let _ = stream.finish();
+        }
     }
 
+    /// Resets the stream, unless it has ended.
     fn end_with(&mut self, code: Code) {
-        self.is_over = true;
-        let _ = self.stream.reset(number(code));
+        if let Some(mut stream) = self.link.outbox.lock().remove(self.id) {
+            let _ = stream.reset(number(code));
+        }
     }
 }
 
 impl Wire for ResponseSender {
     fn urgency(&self) -> u8 {
-        self.urgency
+        self.link.outbox.lock().scheduler.urgency(self.id)
     }
 
     fn prioritise(&mut self, fields: &FieldList) {
-        if let Some(urgency) = priority::stated_urgency(fields)
-            && urgency != self.urgency
-        {
-            self.urgency = urgency;
-            // This fails only if the stream has ended, which the next write reports.
-            let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(urgency));
-        }
+        self.link.outbox.lock().scheduler.respond(self.id, fields);
     }
 
     fn inform(&mut self, status: StatusCode, fields: &FieldList) {
-        if self.unsent.is_empty() {
-            let mut pieces = [headers_frame(Some(status), fields).take()];
-            let _ = self.poll_write(&mut Context::from_waker(Waker::noop()), &mut pieces);
-            [self.unsent] = pieces;
+        if !self.has_unsent()
+            && self.send([headers_frame(Some(status), fields).take(), Bytes::new()]).is_pending()
+        {
+            self.link.outbox.lock().wake_writer();
         }
     }
 
     async fn head(&mut self, status: StatusCode, fields: &FieldList, is_last: bool) -> Result<(), Abort> {
-        let mut pieces = [std::mem::take(&mut self.unsent), headers_frame(Some(status), fields).take()];
-        self.write(&mut pieces).await?;
+        // An interim response may still wait.
+        if self.has_unsent() {
+            self.flush().await?;
+        }
+        self.write([headers_frame(Some(status), fields).take(), Bytes::new()]).await?;
         if is_last {
             self.finish_stream();
         }
@@ -338,7 +326,7 @@ impl Wire for ResponseSender {
         if !piece.is_empty() {
             let mut writer = Writer::default();
             writer.begin_data(piece.len());
-            self.write(&mut [writer.take(), piece]).await?;
+            self.write([writer.take(), piece]).await?;
         }
         if is_last {
             self.finish_stream();
@@ -348,7 +336,7 @@ impl Wire for ResponseSender {
 
     async fn end(&mut self, trailers: Option<FieldList>) -> Result<(), Abort> {
         if let Some(trailers) = trailers {
-            self.write(&mut [headers_frame(None, &trailers).take()]).await?;
+            self.write([headers_frame(None, &trailers).take(), Bytes::new()]).await?;
         }
         self.finish_stream();
         Ok(())
@@ -356,8 +344,12 @@ impl Wire for ResponseSender {
 
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let gone = self.gone.get_or_insert_with(|| {
-            let stopped = self.stream.stopped();
-            Box::pin(async move { drop(stopped.await) })
+            let stopped = self.link.outbox.lock().stream(self.id).map(SendStream::stopped);
+            Box::pin(async move {
+                if let Some(stopped) = stopped {
+                    let _ = stopped.await;
+                }
+            })
         });
         ready!(gone.as_mut().poll(cx));
         self.gone = None;
@@ -374,8 +366,6 @@ impl Wire for ResponseSender {
 
 impl Drop for ResponseSender {
     fn drop(&mut self) {
-        if !self.is_over {
-            self.end_with(Code::RequestCancelled);
-        }
+        self.end_with(Code::RequestCancelled);
     }
 }

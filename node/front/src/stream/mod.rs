@@ -54,7 +54,7 @@ pub(super) trait Wire: Send {
     /// From 0, the most urgent, to 7 (RFC 9218).
     fn urgency(&self) -> u8;
 
-    /// Takes the urgency from the `priority` of the request or of the response, if that names one.
+    /// Lets the `Priority` among a response's fields override the client's.
     fn prioritise(&mut self, fields: &FieldList);
 
     /// Sends an interim response. A failure surfaces on the next send.
@@ -323,9 +323,9 @@ async fn send(
     starts: &Starts,
     call: Option<&Moved>,
 ) -> Result<(), Abort> {
+    wire.prioritise(&response.fields);
     wire.head(response.status, &response.fields, bytes == Some(0)).await?;
     if bytes != Some(0) {
-        wire.prioritise(&response.fields);
         send_pieces(wire, bytes, &mut response.body, starts, call).await?;
     }
     response.body.finish();

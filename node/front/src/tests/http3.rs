@@ -1,6 +1,7 @@
 //! HTTP/3: requests and attacks as bytes on the streams of `quinn`.
 
 mod flow;
+mod order;
 mod sockets;
 mod transport;
 

@@ -55,7 +55,7 @@ pub(super) async fn connect(
     TlsConnector::from(Arc::new(config)).connect(name, front.connect().await).await
 }
 
-fn client(trusted: &[&CertificateDer<'static>], alpn: &[u8]) -> ClientConfig {
+pub(super) fn client(trusted: &[&CertificateDer<'static>], alpn: &[u8]) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     for certificate in trusted {
         roots.add((*certificate).clone()).unwrap();
@@ -262,4 +262,27 @@ async fn unfinished_handshakes_keep_no_other_client_waiting() {
     }
     connect(&front, "a.example", &[&der], b"http/1.1").await.unwrap();
     assert_eq!(front.counters.timeout_handshake.get(), 0, "a client waited for another's timeout");
+}
+
+/// The response fits into the first batch, so the connection is not measured, and counts as slow.
+#[tokio::test]
+async fn the_first_response_over_http2_comes_in_short_records() {
+    const REQUEST: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\
+        \0\0\x1d\x01\x05\0\0\0\x01\x82\x87\x04\x0e/at-hand/15000\x01\x09a.example";
+    let directory = TempDir::new().unwrap();
+    let (files, der) = certificate(directory.path(), "a", &["a.example"]);
+    let (front, _) = run_with(settings(vec![files])).await;
+    let mut stream = connect(&front, "a.example", &[&der], b"h2").await.unwrap();
+    stream.write_all(REQUEST).await.unwrap();
+    stream.flush().await.unwrap();
+
+    let (mut socket, _) = stream.into_inner();
+    let mut received = 0;
+    while received < 15_000 {
+        let mut header = [0; 5];
+        socket.read_exact(&mut header).await.unwrap();
+        let length = usize::from(u16::from_be_bytes([header[3], header[4]]));
+        assert!(length < 4_200, "a record of {length} bytes");
+        received += socket.read_exact(&mut vec![0; length]).await.unwrap();
+    }
 }

@@ -267,7 +267,7 @@ pub fn states() -> Vec<Case> {
         case(clause, "PRIORITY that depends on itself", [priority(1, 1), get(1, "/ok")].concat(), Decided(1)),
         case(
             clause,
-            "PRIORITY_UPDATE is ignored",
+            "PRIORITY_UPDATE before HEADERS",
             [Frame::new(kind::PRIORITY_UPDATE, 0, 0, *b"\0\0\0\x01u=1").bytes(), get(1, "/ok")].concat(),
             Answered(1, 200),
         ),

@@ -108,7 +108,7 @@ async fn a_small_response_enters_a_send_window_that_a_download_has_filled() {
     relay.is_open.store(false, Ordering::SeqCst);
     let sent = || pair.front.counters.bytes_out.get();
     let mut streams = Vec::new();
-    for (path, bytes) in [("/endless", 500_000), ("/at-hand/20000", 20_000)] {
+    for (path, bytes) in [("/endless", 65_000), ("/at-hand/20000", 20_000)] {
         let before = sent();
         let (mut send, receive) = pair.send(&get(path)).await;
         send.finish().unwrap();
@@ -132,7 +132,7 @@ async fn a_client_that_leaves_a_full_send_window_frees_the_body() {
     pair.ask(&get("/")).await.unwrap();
     relay.is_open.store(false, Ordering::SeqCst);
     let (_, receive) = pair.send(&get("/endless")).await;
-    while pair.front.counters.bytes_out.get() < 500_000 {
+    while pair.front.counters.bytes_out.get() < 65_000 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     drop(receive);
