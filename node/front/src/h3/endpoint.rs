@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Handshake, Link, connection, number,
     sockets::{self, SocketIds},
+    tokens,
     upload::{CONNECTION_WINDOW, STREAM_WINDOW},
 };
 use crate::{
@@ -74,6 +75,7 @@ impl Listener {
             .max_incoming(INCOMING_MAX)
             .incoming_buffer_size(INCOMING_BYTES_MAX / 16)
             .incoming_buffer_size_total(INCOMING_BYTES_MAX);
+        tokens::enable(&mut config, settings.secret.as_ref());
         let sockets = sockets::bind(address, sockets)?;
         let count = sockets.len();
         let endpoint = |(index, socket)| {
@@ -194,7 +196,8 @@ impl QuicAcceptor {
     /// Refuses a client at its first packet if a limit is reached.
     fn admit(&self, incoming: Incoming, unvalidated: &ConnectionLimiter) -> Option<(Incoming, Slot)> {
         let (counters, peer) = (&self.shared.counters, incoming.remote_address());
-        let provisional = (!incoming.remote_address_validated()).then(|| unvalidated.admit(peer.ip()));
+        // Only a Retry proves that the client has its address now. A token may be from a former holder.
+        let provisional = incoming.may_retry().then(|| unvalidated.admit(peer.ip()));
         let Ok(provisional) = provisional.transpose() else {
             if let Err(error) = incoming.retry() {
                 error.into_incoming().ignore();

@@ -12,6 +12,7 @@
 //! | [`request_reader`] | a request, frame by frame |
 //! | [`stream`] | one request stream on `quinn` |
 //! | [`outbox`] | the order in which responses enter the send window |
+//! | [`tokens`] | proofs of address for clients that return |
 //! | [`upload`] | the receive windows |
 
 mod connection;
@@ -21,6 +22,7 @@ mod outbox;
 mod request_reader;
 pub(crate) mod sockets;
 mod stream;
+mod tokens;
 mod upload;
 
 use std::{future::poll_fn, sync::Arc, task::Poll};

@@ -1,6 +1,7 @@
 //! HTTP/3: requests and attacks as bytes on the streams of `quinn`.
 
 mod flow;
+mod handshakes;
 mod order;
 mod sockets;
 mod transport;

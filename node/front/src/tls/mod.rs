@@ -1,6 +1,7 @@
 //! TLS toward clients: 1.2 and 1.3 by rustls, HTTP/2 and HTTP/1.1 by ALPN, certificates by name.
 
 pub mod certificates;
+mod compression;
 mod managed;
 mod tickets;
 
@@ -76,6 +77,7 @@ impl Tls {
             .with_cert_resolver(chooser.clone());
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).chain(challenge).collect();
         config.max_fragment_size = Some(starling_base::listen::TLS_RECORD_BYTES);
+        compression::enable(&mut config);
         config.ticketer = match secret {
             Some(secret) => Arc::new(Tickets { secret, clock: Clock::start() }),
             None => aws_lc_rs::Ticketer::new()?,
@@ -90,7 +92,7 @@ impl Tls {
     /// The same certificates for QUIC, which does its handshakes itself.
     ///
     /// A returning client may use 0-RTT. To prevent replays, a QUIC ticket is valid once and only at this node. A full
-    /// handshake at another node costs no extra round trip.
+    /// handshake at another node takes one round trip, as a resumed one without 0-RTT would.
     pub(crate) fn quic(&self) -> Result<ServerConfig, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -98,6 +100,7 @@ impl Tls {
             .with_no_client_auth()
             .with_cert_resolver(self.chooser.clone());
         config.alpn_protocols = vec![b"h3".to_vec()];
+        compression::enable(&mut config);
         config.session_storage = ServerSessionMemoryCache::new(SESSIONS_MAX);
         // QUIC allows only zero or the maximum (RFC 9001 section 4.6.1).
         config.max_early_data_size = u32::MAX;
