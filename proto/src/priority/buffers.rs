@@ -70,6 +70,8 @@ pub struct QuicWindow {
 impl QuicWindow {
     pub const INITIAL: Self = Self { bytes: 64 << 10, written_bytes: 0 };
     const BYTES_MAX: u64 = 16 << 20;
+    /// One step is less than what the start of a response may exceed the window by.
+    const SHRINK_BYTES_MAX: u64 = 16 << 10;
 
     pub fn bytes(self) -> u64 {
         self.bytes
@@ -86,7 +88,8 @@ impl QuicWindow {
         // A download also outlasts repeated losses. The parts of a page gain more from a late choice.
         let for_download = response_bytes.min(UNSENT_BYTES_MAX as u64);
         // A window that shrank at once would stay closed to urgent responses, until the excess has left.
-        let shrunk = self.bytes.saturating_sub(std::mem::take(&mut self.written_bytes) / 4);
+        let step = (std::mem::take(&mut self.written_bytes) / 4).min(Self::SHRINK_BYTES_MAX);
+        let shrunk = self.bytes.saturating_sub(step);
         self.bytes = for_path.max(for_download).max(shrunk).clamp(Self::INITIAL.bytes, Self::BYTES_MAX);
     }
 }

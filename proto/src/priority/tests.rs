@@ -145,7 +145,7 @@ fn the_window_of_quic_grows_at_once_and_shrinks_with_what_is_written() {
     let mut window = QuicWindow::INITIAL;
     window.fit(&path(200_000, 100), 0);
     assert_eq!(window.bytes(), 400_000);
-    for (written_bytes, expected) in [(0, 400_000), (40_000, 390_000), (4_000_000, 100_000)] {
+    for (written_bytes, expected) in [(0, 400_000), (40_000, 390_000), (4_000_000, 373_616)] {
         window.count_written(written_bytes);
         window.fit(&path(50_000, 100), 0);
         assert_eq!(window.bytes(), expected);
