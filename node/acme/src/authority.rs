@@ -38,6 +38,23 @@ const POLLING: RetryPolicy = RetryPolicy::new()
 const DOWNLOAD_PAUSES: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(25)];
 
+/// How often a request is repeated after the library has given up on its nonce, which it does after three tries.
+const NONCE_REPEATS_MAX: usize = 3;
+
+/// Awaits a request, and repeats it while the CA rejects its nonce. Such a request has had no effect (RFC 8555 section 6.5).
+/// It is a macro because the future of a closure that borrows the order is not known to be `Send`.
+macro_rules! with_fresh_nonce {
+    ($request:expr) => {{
+        let mut repeats = 0;
+        loop {
+            match $request.await {
+                Err(error) if is_bad_nonce(&error) && repeats < NONCE_REPEATS_MAX => repeats += 1,
+                result => break result,
+            }
+        }
+    }};
+}
+
 /// Why an order failed. The message is for operators and names the party at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
@@ -103,7 +120,8 @@ impl AcmeClient {
         let builder = Account::builder_with_http(Box::new(self.client(true)));
         let account = builder.from_credentials(credentials).await.map_err(|error| self.failure(&error))?;
         // The contact address may have changed.
-        account.update_contacts(&[&self.contact()]).await.map_err(|error| self.failure(&error))?;
+        with_fresh_nonce!(account.update_contacts(&[&self.contact()]))
+            .map_err(|error| self.failure(&error))?;
         Ok(account)
     }
 
@@ -115,8 +133,9 @@ impl AcmeClient {
         let contact = [&*contact];
         let new =
             NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let builder = Account::builder_with_http(Box::new(self.client(true)));
-        let made = builder.create(&new, self.settings.directory.clone(), external.as_ref()).await;
+        let builder = || Account::builder_with_http(Box::new(self.client(true)));
+        let made =
+            with_fresh_nonce!(builder().create(&new, self.settings.directory.clone(), external.as_ref()));
         let (account, credentials) = made.map_err(|error| self.failure(&error))?;
         let credentials = serde_json::to_string(&credentials).map_err(|error| self.failure(&error.into()))?;
         Ok((account, credentials))
@@ -139,6 +158,7 @@ impl AcmeClient {
             Challenge::TlsAlpn01 => ChallengeType::TlsAlpn01,
             Challenge::Dns01 => ChallengeType::Dns01,
         };
+        with_fresh_nonce!(load_authorizations(&mut order)).map_err(failure)?;
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization.map_err(failure)?;
@@ -158,23 +178,23 @@ impl AcmeClient {
             })
             .await
             .map_err(|why| Failure { why, kind: FailureKind::Invalid })?;
-            if let Err(error) = question.set_ready().await {
+            if let Err(error) = with_fresh_nonce!(question.set_ready()) {
                 // A CA that has validated already replies with the error of the challenge.
                 return Err(self.failed_validation(&mut order).await.unwrap_or_else(|| failure(error)));
             }
         }
-        let polled = order.poll_ready(&POLLING).await;
+        let polled = with_fresh_nonce!(order.poll_ready(&POLLING));
         // Some authorities put the error of the challenge on the order, which makes the poll fail.
         if order.state().status == OrderStatus::Invalid || order.state().error.is_some() {
             let unexplained = || self.refused(format!("{name} was not proved"), FailureKind::Invalid);
             return Err(self.failed_validation(&mut order).await.unwrap_or_else(unexplained));
         }
         polled.map_err(failure)?;
-        let key = order.finalize().await.map_err(failure)?;
+        let key = with_fresh_nonce!(order.finalize()).map_err(failure)?;
         // The certificate counts against the CA's limits from here on, so a failed download is repeated.
         let mut pauses = DOWNLOAD_PAUSES.into_iter();
         loop {
-            match (order.poll_certificate(&POLLING).await, pauses.next()) {
+            match (with_fresh_nonce!(order.poll_certificate(&POLLING)), pauses.next()) {
                 (Ok(chain), _) => return Ok(Issued { chain, key }),
                 (Err(error), None) => return Err(failure(error)),
                 (Err(Error::Api(problem)), _) if problem.status.is_some_and(|status| status < 500) => {
@@ -202,11 +222,11 @@ impl AcmeClient {
             }
         };
         if let Some(replaced) = former.and_then(|former| CertificateIdentifier::try_from(former).ok())
-            && let Ok(order) = account.new_order(&new().replaces(replaced)).await
+            && let Ok(order) = with_fresh_nonce!(account.new_order(&new().replaces(replaced.clone())))
         {
             return Ok(order);
         }
-        account.new_order(&new()).await
+        with_fresh_nonce!(account.new_order(&new()))
     }
 
     /// Returns the CA's validation error, if it has one.
@@ -214,7 +234,7 @@ impl AcmeClient {
         let mut error = order.state().error.clone();
         let mut authorizations = order.authorizations();
         while let Some(Ok(mut authorization)) = authorizations.next().await {
-            let Ok(state) = authorization.refresh().await else { continue };
+            let Ok(state) = with_fresh_nonce!(authorization.refresh()) else { continue };
             error = state.challenges.iter().find_map(|challenge| challenge.error.clone()).or(error);
         }
         let error = error?;
@@ -269,6 +289,19 @@ impl AcmeClient {
     }
 }
 
+fn is_bad_nonce(error: &Error) -> bool {
+    matches!(error, Error::Api(Problem { r#type: Some(kind), .. }) if kind.ends_with(":badNonce"))
+}
+
+/// The order keeps them, so going through them again sends no request.
+async fn load_authorizations(order: &mut Order) -> Result<(), Error> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        authorization?;
+    }
+    Ok(())
+}
+
 impl RateLimit {
     fn of(headers: &HeaderMap, body: &[u8]) -> Self {
         let detail = serde_json::from_slice::<Problem>(body).ok().and_then(|problem| problem.detail);
@@ -307,65 +340,4 @@ impl HttpClient for Http {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    /// A CA whose validation has failed before it replies to the request for it.
-    struct QuickAuthority;
-
-    impl HttpClient for QuickAuthority {
-        fn request(
-            &self,
-            request: Request<BodyWrapper<Bytes>>,
-        ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
-            let error = json!({"type": "urn:ietf:params:acme:error:dns", "detail": "no such name"});
-            let challenge = json!({"type": "http-01", "url": "/challenge", "token": "t", "status": "invalid", "error": error});
-            let name = json!({"type": "dns", "value": "site.test"});
-            let body = match request.uri().path() {
-                "/order" => {
-                    json!({"status": "pending", "authorizations": ["/authorization"], "finalize": "/end"})
-                }
-                "/authorization" => {
-                    json!({"identifier": name, "status": "pending", "challenges": [challenge]})
-                }
-                "/challenge" => challenge,
-                _ => json!({"newNonce": "/nonce", "newAccount": "/account", "newOrder": "/order"}),
-            };
-            let head =
-                Response::builder().header("replay-nonce", "n").header("location", request.uri().path());
-            let response = head.body(Full::new(Bytes::from(body.to_string()))).unwrap();
-            Box::pin(async move { Ok(response.into()) })
-        }
-    }
-
-    #[tokio::test]
-    async fn a_validation_that_fails_at_once_is_a_failed_challenge() {
-        let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
-        let builder = Account::builder_with_http(Box::new(QuickAuthority));
-        let (account, _) = builder.create(&new, "/directory".to_owned(), None).await.unwrap();
-        let client = AcmeClient::new(Settings::default()).unwrap();
-        let order = client.order(&account, "site.test", None, Challenge::Http01, |_| async { Ok(()) });
-        let Failure { why, kind } = order.await.err().unwrap();
-        assert_eq!(kind, FailureKind::Unresolved, "{why}");
-    }
-
-    #[test]
-    fn a_rate_limit_has_its_reason_and_its_time() {
-        let limit = |value: &str, body: &str| {
-            RateLimit::of(&HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]), body.as_bytes())
-        };
-        let named = limit(
-            "36",
-            r#"{"type":"urn:ietf:params:acme:error:rateLimited","detail":"too many new orders"}"#,
-        );
-        assert_eq!(
-            (&*named.detail, named.retry_after),
-            ("too many new orders", Some(Duration::from_secs(36)))
-        );
-        let tomorrow = httpdate::fmt_http_date(SystemTime::now() + Duration::from_secs(86_400));
-        assert!(limit(&tomorrow, "").retry_after > Some(Duration::from_secs(80_000)));
-        assert_eq!(limit("soon", "<html>").retry_after, None);
-    }
-}
+mod tests;

@@ -11,7 +11,9 @@ pub async fn three_nodes(pebble: &Pebble, dir: &Path, acme: &str, services: &str
     let secret = dir.join("cluster.secret");
     std::fs::write(&secret, "s".repeat(40)).unwrap();
     std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).unwrap();
-    let toml = pebble.toml(acme) + &format!("[mesh]\nsecret_file = {secret:?}\n") + services;
+    // The leader orders, so a busy machine must not depose it.
+    let steady = "[region]\nelection_ms = '10s'\n";
+    let toml = pebble.toml(acme) + steady + &format!("[mesh]\nsecret_file = {secret:?}\n") + services;
     let mut mesh = Mesh::builder().pop("eu", "n", 3).toml(&toml);
     for number in 1..=3 {
         let [http, https] = [pebble.http, pebble.tls].map(|port| format!("127.0.0.{number}:{port}"));
@@ -61,7 +63,7 @@ async fn a_handshake_at_any_node_orders_a_name_that_the_list_or_the_endpoint_all
         for (name, leaf) in &leaves {
             assert_eq!(&trusted(&roots, node.https(), name).await, leaf, "{name} at {}", node.name());
         }
-        assert_eq!(kept(&node.data()), ["a.shops.test.pem", "account", "customer.test.pem"]);
+        on_disk(node, &["a.shops.test.pem", "account", "customer.test.pem"]).await;
     }
 }
 

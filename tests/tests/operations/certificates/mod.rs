@@ -15,7 +15,7 @@ use std::{
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use starling_tests::{Mesh, Node, NodeBuilder, Reply, Request, TestCa, TestOrigin, starling, until};
 
-use self::pebble::{Pebble, kept, shown, trusted};
+use self::pebble::{Pebble, on_disk, shown, trusted};
 
 fn service(name: &str, hosts: &str, origin: &TestOrigin) -> String {
     format!("[[services]]\nname = \"{name}\"\nhosts = [{hosts}]\norigins = [\"{}\"]\n", origin.url())
@@ -77,12 +77,7 @@ async fn a_site_needs_an_address_and_gets_its_certificate_once() {
     assert_eq!(metrics.get("starling_acme_names", &[("certificate", "valid")]), Some(2.0));
     assert!(metrics.get("starling_tls_handshakes_without_certificate_total", &[]) >= Some(1.0));
 
-    // Certificates are served before they are persisted.
-    until("all is on disk", async || match kept(&node.data()) {
-        names if names == ["a.test.pem", "account", "c.test.pem"] => Ok(()),
-        names => Err(format!("{names:?}")),
-    })
-    .await;
+    on_disk(&node, &["a.test.pem", "account", "c.test.pem"]).await;
     for name in ["a.test.pem", "account"] {
         let file = std::fs::metadata(node.data().join("acme").join(name)).expect("it is there");
         assert_eq!(file.permissions().mode() & 0o777, 0o600, "{name}");
@@ -174,12 +169,17 @@ async fn a_certificate_is_renewed_while_clients_come_and_the_old_one_stays_until
         })
         .collect();
     reload(&node).await;
-    trusted(&of_authority, address, "a.test").await;
+    // The status names the cause if the order fails.
+    until("it is renewed", async || match problems(&node).await {
+        problems if problems == "[]" => Ok(()),
+        problems => Err(problems),
+    })
+    .await;
+    shown(&of_authority, address, "a.test").await.expect("the new certificate");
     stop.send_replace(true);
     for client in clients {
         assert!(client.await.expect("no client was refused") > 0);
     }
-    assert_eq!(problems(&node).await, "[]");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -221,6 +221,7 @@ async fn one_node_orders_and_the_authority_may_ask_any() {
     pebble.stop().await;
     mesh.kill9(&leader).await;
     let left = names.iter().find(|name| **name != leader).expect("two are left");
+    on_disk(mesh.node(left), &["a.test.pem", "account"]).await;
     std::fs::remove_dir_all(mesh.node(left).data().join("acme")).expect("it can be removed");
     mesh.restart(left).await;
     assert_eq!(trusted(&roots, mesh.node(left).https(), "a.test").await, leaf);
@@ -250,11 +251,7 @@ nameservers = [{ name = "ns.b.test.", addresses = ["192.0.2.53"] }]
     let roots = pebble.roots().await;
     let [www, apex] = ["www.b.test", "b.test"].map(|name| trusted(&roots, node.https(), name));
     assert_ne!(www.await, apex.await, "a wildcard is not for the name above it");
-    until("both are on disk", async || match kept(&node.data()) {
-        names if names == ["*.b.test.pem", "account", "b.test.pem"] => Ok(()),
-        names => Err(format!("{names:?}")),
-    })
-    .await;
+    on_disk(&node, &["*.b.test.pem", "account", "b.test.pem"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,9 +7,12 @@ use rustls::{
     pki_types::{CertificateDer, pem::PemObject},
 };
 use serde_json::json;
-use starling_tests::{RawConn, Request, TestCa, connect_tls, free_port, require, send, until};
+use starling_tests::{Node, RawConn, Request, TestCa, connect_tls, free_port, require, send, until};
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::{
+    net::TcpStream,
+    process::{Child, Command},
+};
 
 /// A Pebble instance, stopped on drop.
 pub struct Pebble {
@@ -75,11 +78,13 @@ impl Pebble {
         pebble.args(["-strict", "-dnsserver", &format!("127.0.0.1:{}", self.dns), "-config"]).arg(&file);
         pebble.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", "5");
         self.running = Some(quiet(pebble));
-        until("Pebble answers", async || match self.ask("/roots/0").await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(error.to_string()),
-        })
-        .await;
+        // Its ports open in any order.
+        for port in [self.port, self.management, self.names] {
+            until(&format!("Pebble listens at port {port}"), async || {
+                TcpStream::connect(("127.0.0.1", port)).await.map_err(|error| error.to_string())
+            })
+            .await;
+        }
     }
 
     /// Stops the CA, which loses its state.
@@ -137,8 +142,16 @@ pub async fn trusted(roots: &RootCertStore, address: SocketAddr, name: &str) -> 
     .await
 }
 
-/// The files of all certificates that a node keeps.
-pub fn kept(data: &Path) -> Vec<String> {
+/// Waits until a node keeps exactly these files. It serves a certificate before it has written it.
+pub async fn on_disk(node: &Node, files: &[&str]) {
+    until(&format!("{} keeps {files:?}", node.name()), async || match kept(&node.data()) {
+        names if names == files => Ok(()),
+        names => Err(format!("{names:?}")),
+    })
+    .await;
+}
+
+fn kept(data: &Path) -> Vec<String> {
     let files = std::fs::read_dir(data.join("acme")).expect("the directory is there");
     let mut names: Vec<_> =
         files.map(|file| file.expect("a file").file_name().to_string_lossy().into_owned()).collect();
