@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
 use starling_base::problem::Problem;
-use starling_proto::UrlParts;
+use starling_proto::{HostPattern, UrlParts};
 
 pub const ORIGIN_DOWN: &str = "OriginDown";
 /// An origin accepts connections, but its last request failed.
@@ -85,6 +85,13 @@ impl Fault {
     fn values(&self, row: &Row) -> Option<Vec<String>> {
         row.equal.iter().map(|label| self.labels.get(*label).cloned()).collect()
     }
+
+    /// A fault of a certificate has the label `hosts`, and concerns only the hosts that those names certify.
+    fn concerns(&self, effect: &Self) -> bool {
+        let Some(names) = self.labels.get("hosts") else { return true };
+        let Some(host) = effect.labels.get("host") else { return false };
+        names.split(", ").any(|name| HostPattern(name).certifies(host))
+    }
 }
 
 /// The faults that hold at one time. Each is known by its position in the list that was given.
@@ -126,6 +133,7 @@ impl Causes {
 
     fn direct(&self, effect: &Fault) -> impl Iterator<Item = usize> {
         let rows = ROWS.iter().enumerate().filter(|(_, row)| row.effect == effect.code);
-        rows.filter_map(|(number, row)| self.by_row.get(&(number, effect.values(row)?))).flatten().copied()
+        let causes = rows.filter_map(|(number, row)| self.by_row.get(&(number, effect.values(row)?)));
+        causes.flatten().copied().filter(|position| self.faults[*position].concerns(effect))
     }
 }

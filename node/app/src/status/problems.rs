@@ -180,6 +180,7 @@ fn ending_certificate(certificate: &CertificateValidity) -> Option<Problem> {
         Problem::warning("CertificateExpiring", text, remedy)
             .failing_if(!is_valid)
             .terse()
+            .about("hosts", certificate.names.join(", "))
             .in_check("certificates")
             .without_alert(),
     )

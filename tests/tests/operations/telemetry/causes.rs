@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use serde_json::json;
-use starling_tests::{Request, TestCa, send};
+use starling_tests::{CertFiles, Request, TestCa, send};
 use tokio::net::TcpSocket;
 
 use super::*;
@@ -176,5 +176,37 @@ async fn a_node_without_any_certificate_says_so_once() {
             let messages = about("no certificate", &node.admin_json(path).await[member], "");
             assert_eq!(messages.len(), 1, "{keys}: {messages:#?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn an_expired_certificate_explains_only_the_requests_for_its_hosts() {
+    let origin = origin().await;
+    let dir = tempfile::tempdir().unwrap();
+    let sites = [("shop", "www.shop.test"), ("blog", "*.blog.test")];
+    let mut toml = "[node]\nhttps = ['127.0.0.1:0']\n".to_owned();
+    for (site, name) in sites {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new([format!("{site}.test"), name.to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        let file = dir.path().join(site);
+        let files = CertFiles { cert: file.with_extension("pem"), key: file.with_extension("key") };
+        std::fs::write(&files.cert, params.self_signed(&key).unwrap().pem()).unwrap();
+        std::fs::write(&files.key, key.serialize_pem()).unwrap();
+        toml += &format!("[[certificates]]\ncert_file = {:?}\nkey_file = {:?}\n", files.cert, files.key);
+        toml += &format!(
+            "[[services]]\nname = '{site}'\nhosts = ['www.{site}.test']\norigins = ['{}']\n",
+            origin.url()
+        );
+    }
+    let node = Node::builder().toml(toml).start().await;
+
+    let findings = node.admin_json("/v1/doctor").await["findings"].take();
+    for (site, _) in sites {
+        let problems = about(&format!("https://www.{site}.test"), &findings, "/problem");
+        assert!(
+            matches!(&problems[..], [one] if one.contains(&format!("{site}.pem has expired"))),
+            "{findings:#}"
+        );
     }
 }
