@@ -44,6 +44,8 @@ pub struct Session {
     pub(super) encoder: Table,
     pub(super) output: Output,
     pub(super) streams: BTreeMap<u32, Stream>,
+    /// The unsent bytes of each stream when the connection ended. Its task may not have seen that progress yet.
+    unsent_at_abort: BTreeMap<u32, usize>,
     pub(super) last_id: u32,
     pub(super) recent_resets: VecDeque<u32>,
     /// Each stream that the client abandons or breaks adds one. Each complete response subtracts one, as does time.
@@ -183,6 +185,7 @@ impl Session {
             encoder: Table::default(),
             output,
             streams: BTreeMap::new(),
+            unsent_at_abort: BTreeMap::new(),
             last_id: 0,
             recent_resets: VecDeque::new(),
             wasted: 0,
@@ -260,6 +263,7 @@ impl Session {
     pub fn abort(&mut self, code: Code) {
         self.refuse_new_streams(code);
         self.expected = Expected::Nothing;
+        self.unsent_at_abort.extend(self.streams.iter().map(|(id, stream)| (*id, stream.unsent.len())));
         self.streams.clear();
         self.scheduler = Scheduler::default();
     }
@@ -312,6 +316,9 @@ impl Session {
         id: u32,
         known: usize,
     ) -> Poll<Result<usize, StreamGone>> {
+        if let Some(unsent) = self.unsent_at_abort.get(&id).filter(|unsent| **unsent < known) {
+            return Poll::Ready(Ok(*unsent));
+        }
         let stream = self.stream(id)?;
         if stream.unsent.len() < known {
             Poll::Ready(Ok(stream.unsent.len()))

@@ -48,6 +48,8 @@ const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Input to a closed socket causes a reset, which discards what the client has not read. So the socket stays open this long.
 const LINGER_TIME: Duration = Duration::from_secs(2);
 const LINGER_BYTES_MAX: u64 = 64 << 10;
+/// A stream's task is cancelled if it outlives its connection for this long.
+const TASKS_END_TIMEOUT: Duration = Duration::from_secs(2);
 
 thread_local! {
     static REQUEST: RefCell<FieldList> = RefCell::default();
@@ -87,6 +89,11 @@ pub(crate) async fn serve<T: Transport>(io: T, unread: Bytes, client: Arc<Client
         // The connection ends either way.
         let _ = timeout(connection.linger_time(), connection.close()).await;
     }
+
+    // Without the connection each task ends by itself, and counts the bytes that it has sent.
+    let mut tasks = std::mem::take(&mut connection.tasks);
+    drop(connection);
+    let _ = timeout(TASKS_END_TIMEOUT, async { while tasks.join_next().await.is_some() {} }).await;
 }
 
 struct Connection<T> {

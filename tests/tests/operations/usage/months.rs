@@ -212,3 +212,38 @@ async fn a_report_has_neither_the_dashboard_nor_the_services_of_others() {
     let previous = node.admin_json("/v1/usage").await["months"][1].as_str().unwrap().to_owned();
     assert!(command(&node, &["usage", "--csv", "--month", &previous]).await.ends_with(",shop,0,0,0\n"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hit_counts_with_what_it_has_sent_when_its_http2_client_hangs_up() {
+    const WINDOW_BYTES: usize = 65_535;
+    let origin = TestOrigin::start(|_| Reply::cacheable("x".repeat(100_000))).await;
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    let toml = format!("[log]\naccess = 'full'\naccess_file = {log:?}\n");
+    let node = Node::builder().origin(origin.url()).toml(toml).start().await;
+    until("it is a hit", async || match node.get("/").await {
+        response if response.is_hit() => Ok(()),
+        response => Err(response.cache_status()),
+    })
+    .await;
+
+    let socket = tokio::net::TcpStream::connect(node.http()).await.unwrap();
+    let (mut client, connection) = h2::client::handshake(socket).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let request = http::Request::get(format!("http://{}/", node.http())).body(()).unwrap();
+    let mut body = client.send_request(request, true).unwrap().0.await.unwrap().into_body();
+    let mut received = 0;
+    while received < WINDOW_BYTES {
+        received += body.data().await.unwrap().unwrap().len();
+    }
+    // The socket closes, and no frame resets the stream.
+    connection.abort();
+
+    let line = until("the request is logged", async || {
+        let text = fs::read_to_string(&log).unwrap();
+        let mut lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        lines.find(|line| line["protocol"] == "HTTP/2.0").ok_or(text.clone())
+    })
+    .await;
+    assert_eq!(line["sent_bytes"], WINDOW_BYTES, "{line}");
+}
