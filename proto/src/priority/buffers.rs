@@ -69,9 +69,11 @@ pub struct QuicWindow {
 
 impl QuicWindow {
     pub const INITIAL: Self = Self { bytes: 64 << 10, written_bytes: 0 };
+    /// This much of a response's start may exceed the window, which opens only in leaps while packets are lost.
+    pub const START_BYTES: u64 = 32 << 10;
     const BYTES_MAX: u64 = 16 << 20;
-    /// One step is less than what the start of a response may exceed the window by.
-    const SHRINK_BYTES_MAX: u64 = 16 << 10;
+    /// One step leaves room for the start of a response.
+    const SHRINK_BYTES_MAX: u64 = Self::START_BYTES / 2;
 
     pub fn bytes(self) -> u64 {
         self.bytes

@@ -18,8 +18,6 @@ use crate::{client::Client, respond::Abort};
 
 /// A stream writes this much in one turn, if others wait.
 const TURN_BYTES: usize = 16 << 10;
-/// This much of a response's start may exceed the send window, which opens only in leaps while packets are lost.
-const START_BYTES: u64 = 32 << 10;
 
 pub(super) struct Outbox {
     pub scheduler: Scheduler,
@@ -102,9 +100,9 @@ impl Outbox {
             let _ = self.poll_turn(cx, id, usize::MAX);
         }
 
-        let start_bytes = START_BYTES.saturating_sub(self.written(id).of_stream);
+        let start_bytes = QuicWindow::START_BYTES.saturating_sub(self.written(id).of_stream);
         if self.has_unsent(id) && start_bytes > 0 && !self.scheduler.is_outranked(id) {
-            self.quic.set_send_window(self.window.bytes() + START_BYTES);
+            self.quic.set_send_window(self.window.bytes() + QuicWindow::START_BYTES);
             let _ = self.poll_turn(cx, id, start_bytes as usize);
             self.quic.set_send_window(self.window.bytes());
         }
