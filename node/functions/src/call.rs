@@ -50,11 +50,13 @@ pub struct Running {
     pub depth: u64,
     channel: Arc<Channel>,
     state: Mutex<State>,
-    _held: (OwnedSemaphorePermit, TaskTrackerToken, Option<Arc<Place>>),
+    _held: (TaskTrackerToken, Option<Arc<Place>>),
 }
 
 #[derive(Default)]
 struct State {
+    /// Its place among `functions.calls_max`.
+    permit: Option<OwnedSemaphorePermit>,
     answer: Option<oneshot::Sender<(Answer, String)>>,
     /// There is none while a chunk of the response waits for the client.
     deadline: Option<Instant>,
@@ -159,7 +161,7 @@ impl Program {
         };
         let (channel, (answer, answered)) = (&worker.channel, oneshot::channel());
         let deadline = Some(Instant::now() + Duration::from_millis(parts.options.timeout_ms));
-        let mut state = State { answer: Some(answer), deadline, ..State::default() };
+        let mut state = State { permit: Some(permit), answer: Some(answer), deadline, ..State::default() };
         let body = state.offer(channel, content, false);
         state.request_body = state.served.first().copied();
         let running = Arc::new(Running {
@@ -170,7 +172,7 @@ impl Program {
             depth,
             channel: Arc::clone(channel),
             state: Mutex::new(state),
-            _held: (permit, parts.host.calls.token(), further),
+            _held: (parts.host.calls.token(), further),
         });
         let url =
             [request.scheme.as_str(), "://", &request.authority, request.target.trim_start_matches('*')]
@@ -355,6 +357,10 @@ impl Running {
             self.fail(Outcome::Timeout, false, "the call has taken too long");
             self.channel.send(&ToWorker::Abort(self.id));
         }
+    }
+
+    pub fn release_permit(&self) {
+        self.state.lock().permit = None;
     }
 
     pub fn finish(&self, cpu_us: u64) {

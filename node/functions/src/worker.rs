@@ -418,6 +418,8 @@ fn admit(host: &Host, protocol: u32, sandbox: Result<(), String>) -> Result<(), 
 }
 
 fn abandon(running: &Running, why: &str) {
+    // A client that tries again must find its place free.
+    running.release_permit();
     running.fail(Outcome::Unavailable, false, &format!("the worker has ended: {why}"));
     running.finish(0);
 }
