@@ -147,6 +147,12 @@ impl Mesh {
         self.peers.usual_ack(node).map_or(longest, |usual| usual * 3).clamp(self.settings.hedge_min, longest)
     }
 
+    /// How long a previous owner has to accept a request. A shield is more patient, since it would ask the origin next.
+    pub(crate) fn previous_timeout(&self, view: &View, node: NodeId, hop: Hop) -> Duration {
+        let delay = self.hedge_delay(view, node);
+        if hop >= Hop::Shield { delay.max(self.settings.hedge_max) } else { delay }
+    }
+
     /// The record of a previous owner. It begins anew when keys move.
     pub(crate) fn previous(&self, view: &View, node: NodeId) -> Arc<PreviousFutility> {
         let shields = self.shields();

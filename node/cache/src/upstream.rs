@@ -471,7 +471,8 @@ impl PeerFetch<'_> {
         let Self { upstream, mesh, view, node, .. } = self;
         let sent_ms = upstream.cache.clock.now_ms();
         let is_previous = matches!(self.kind, UpstreamKind::Previous) && upstream.beginner != Some(node);
-        let ack_timeout = if is_previous { mesh.hedge_delay(view, node) } else { STORED_ANSWER_TIMEOUT };
+        let ack_timeout =
+            if is_previous { mesh.previous_timeout(view, node, upstream.hop) } else { STORED_ANSWER_TIMEOUT };
         let answered = async {
             let taken = timeout(ack_timeout, self.send()).await??;
             timeout(STORED_ANSWER_TIMEOUT, self.answer(sent_ms, taken)).await?

@@ -1,6 +1,6 @@
 //! The shield tier and its failover.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use http::Method;
 use starling_link::Carrier;
@@ -274,6 +274,29 @@ async fn an_owner_does_not_fetch_back_from_the_requester() {
     world.show(1, &[0, 1], Some(&[0]));
     assert_eq!(world.get(0, &path).await.whole(), "hello");
     assert_eq!((world.net.peer_requests(1).len(), world.net.peer_requests(0).len()), (1, 0));
+    world.close().await;
+}
+
+#[tokio::test]
+async fn a_shield_waits_for_a_previous_owner_that_is_slower_than_usual() {
+    let world = TestMesh::with(2, |mesh| mesh.hedge_max = Duration::from_secs(60)).await;
+    let path = world.path_of("page", 0);
+    world.origin.put(&path, Page::new("hello"));
+    world.show(1, &[1], None);
+    assert_eq!(world.get(1, &path).await.whole(), "hello");
+
+    world.show(0, &[0, 1], Some(&[1]));
+    world.show_shields(0, &[0]);
+    let permits = Arc::new(Semaphore::new(0));
+    world.net.fail(1, Fault::Slow(Arc::clone(&permits)));
+    let pause = async {
+        // It usually accepts a request within 10 ms.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        permits.add_permits(1);
+    };
+    let (got, ()) = tokio::join!(world.get(0, &path), pause);
+    assert_eq!(got.whole(), "hello");
+    assert_eq!(world.origin.count(&path), 1);
     world.close().await;
 }
 
