@@ -76,7 +76,9 @@ async fn staged(node: &Node, state: &str) -> Value {
 async fn a_staged_change_stays_on_its_pop_and_is_undone_or_promoted() {
     let origin = origin().await;
     let builder = Mesh::builder().pop("eu", "lon", 2).pop("eu", "ams", 2);
-    let mut mesh = builder.origin(origin.url()).start().await;
+    // A node that pauses briefly must not be passed by, since the origin's requests are counted.
+    let link = "[mesh]\nconnect_timeout_ms = 5000\nack_timeout_ms = 5000\nsilence_timeout_ms = 5000\n";
+    let mut mesh = builder.toml(link).origin(origin.url()).start().await;
     mesh.led("eu", 3).await;
     mesh.converged().await;
     let ams = mesh.node("ams-1");

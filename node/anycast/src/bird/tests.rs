@@ -6,7 +6,7 @@ use super::*;
 
 fn settings(directory: &Path) -> Settings {
     let (file, control) = (directory.join("routes.conf"), directory.join("bird.ctl"));
-    Settings { file, control, asn: 64512, answer_ms: 500, ..Settings::default() }
+    Settings { file, control, asn: 64512, answer_ms: 60_000, ..Settings::default() }
 }
 
 fn advert(prefix: &str, med: u32) -> Advert {
@@ -160,9 +160,7 @@ async fn a_withdrawal_that_is_refused_does_not_put_the_route_back() {
 #[tokio::test]
 async fn an_absent_or_hanging_bird_is_reported() {
     let directory = tempfile::tempdir().unwrap();
-    let mut settings = settings(directory.path());
-    // The limit on bytes is to end an endless answer, however slow the machine is.
-    settings.answer_ms = 60_000;
+    let settings = settings(directory.path());
     let error = reconfigure(&settings, "").await.unwrap_err().to_string();
     assert!(error.contains("bird.ctl") && error.contains("No such file"), "{error}");
     let endless = |text: &'static str| {

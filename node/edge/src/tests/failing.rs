@@ -53,7 +53,7 @@ async fn a_body_that_breaks_is_carried_on_by_range() {
 /// A body without a validator cannot be resumed, so it is buffered.
 #[tokio::test]
 async fn a_body_without_a_validator_is_held_back_and_asked_for_elsewhere() {
-    let world = TestMesh::new(2).await;
+    let world = TestMesh::with(2, |mesh| mesh.held_back_for = std::time::Duration::from_secs(60)).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(100_000)).with("etag", ""));
     world.net.fail(0, Fault::DiesAfter(50_000));

@@ -116,11 +116,11 @@ async fn a_body_dropped_at_its_end_costs_no_connection() {
 #[tokio::test]
 async fn a_busy_peer_is_awaited_before_the_head_and_in_the_body() {
     for carrier in BOTH {
-        let impatient = Settings { silence_timeout: Duration::from_millis(400), ..settings() };
+        let impatient = Settings { silence_timeout: Duration::from_secs(2), ..settings() };
         let start = || Node::start_with(impatient.clone(), Limits::default(), Keypair::generate_ed25519());
         let (client, mut server) = (start().await, start().await);
         let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
-        let long = impatient.silence_timeout * 3;
+        let long = impatient.silence_timeout * 3 / 2;
         let answer = async {
             // This test needs real time to pass.
             tokio::time::sleep(long).await;

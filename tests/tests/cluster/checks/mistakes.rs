@@ -93,6 +93,11 @@ async fn staging_undoes_each_mistake_of_a_service_without_visitors_and_doctor_na
     for [name, ..] in OF_SERVICES {
         let end = until(name, async || end_of(lon, name).await).await;
         assert!(end.starts_with("undone"), "{name}: {end}");
+        let is_undo = |line: &str| line.contains("a staged change was undone") && line.contains(name);
+        until("the PoP has left the change", async || {
+            fra.stderr().lines().any(is_undo).then_some(()).ok_or_else(|| name.to_owned())
+        })
+        .await;
         assert_eq!(visit(fra, name, "/").await, 200, "{name}");
     }
 

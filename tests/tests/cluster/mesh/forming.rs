@@ -65,6 +65,8 @@ async fn the_seed_may_go_and_a_newcomer_joins_through_another() {
     mesh.restart("lon-1").await;
     let took = mesh.settled().await;
     println!("the seed is taken back {took:?} after its start");
+    // The shields change until the group has all its voters.
+    mesh.led("eu", 3).await;
     mesh.converged().await;
     for name in mesh.names() {
         get(&mesh, &name, "/1k/1").await.expect_status(200);

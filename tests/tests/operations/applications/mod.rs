@@ -1,6 +1,6 @@
 //! The lab of real programs. Each test lets `run.py` play one file of `programs/`, and CONTRIBUTING.md describes how.
 
-use starling_tests::{binary, python, require};
+use starling_tests::{binary, expect_success, python, require};
 
 use crate::waf;
 
@@ -16,7 +16,7 @@ async fn play(program: &str, needs: &[&str], flags: &[&str]) {
     for name in ["CHROMIUM", "LAB_WRITE_SECONDS"] {
         lab.envs(std::env::var_os(name).map(|value| (name, value)));
     }
-    assert!(lab.status().await.unwrap().success(), "{program} has failed the lab; its report is above");
+    expect_success(&mut lab).await;
 }
 
 /// Makes a test of each row, which has the name of a program and its needs.

@@ -2,7 +2,7 @@
 
 mod long {
     use serde_json::json;
-    use starling_tests::{Node, Reply, TestOrigin, binary, require, starling, workspace};
+    use starling_tests::{Node, Reply, TestOrigin, binary, expect_success, require, starling, workspace};
     use tokio::process::Command;
 
     use crate::analytics::browser::Browser;
@@ -58,6 +58,6 @@ mod long {
         judge
             .arg(workspace().join("tests/tests/operations/functions/compare-locales.mjs"))
             .arg(format!("http://localhost:{}", node.http().port()));
-        assert!(judge.kill_on_drop(true).status().await.unwrap().success(), "its output is above");
+        expect_success(&mut judge).await;
     }
 }

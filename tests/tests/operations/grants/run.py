@@ -85,6 +85,7 @@ def try_shares():
             return streams.enter_context(connection.getresponse())
 
         lines = map(bytes.decode, follow(sites.tokens["editor"]))
+        next(line for line in lines if '"following ' in line)
         visit(f"/{CANARY}", OTHER_HOST)
         visit("/last")
         expect(CANARY not in "".join(itertools.takewhile(lambda line: "/last" not in line, lines)), "the live log has a canary")

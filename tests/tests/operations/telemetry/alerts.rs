@@ -23,14 +23,17 @@ async fn fired_and_was_resolved_once(webhook: &TestOrigin, name: &str) -> Value 
 }
 
 async fn evaluator(mesh: &Mesh) -> String {
-    until("one node evaluates", async || {
+    // Another node can evaluate until it has met this one.
+    let peers = mesh.peers_at(&mesh.names()[0]).await;
+    let lowest = mesh.names().into_iter().min_by_key(|name| peers.get(name).unwrap().id.clone()).unwrap();
+    until("only the node with the lowest id evaluates", async || {
         let mut names = Vec::new();
         for node in mesh.running() {
             if node.metrics().await.get("starling_alerts_evaluator", &[]) == Some(1.0) {
                 names.push(node.name().to_owned());
             }
         }
-        if names.len() == 1 { Ok(names.remove(0)) } else { Err(format!("{names:?}")) }
+        if names == [lowest.as_str()] { Ok(names.remove(0)) } else { Err(format!("{names:?}")) }
     })
     .await
 }

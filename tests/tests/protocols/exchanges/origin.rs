@@ -18,8 +18,8 @@ use super::{
     wire::{Fields, field, fields},
 };
 
-/// The address of an origin that has moved.
-pub const NEW_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+/// The address of an origin that has moved. No other test may use it, since a client there could hold the origin's port.
+pub const NEW_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 154, 0, 1);
 /// The node's timeouts, where a habit is meant to exceed them.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// A response that has no head yet waits little longer for an origin.

@@ -144,6 +144,8 @@ async fn a_fragment_has_only_the_identity_and_signature_that_its_own_rules_check
         "/paid" => Reply::cacheable("paid"),
         _ => page(include(signed.trim())),
     });
+    // A page that waits long for a fragment gets `no-store`, so the fragment is fetched first.
+    assert_eq!(get(&node, "/article", &[]).await.text(), "paid");
     let paid = get(&node, "/article", &[]).await;
     assert_eq!((&*paid.text(), &*paid.joined("cache-control")), ("paid", "private, no-cache"));
 }

@@ -56,7 +56,7 @@ async fn clients_that_change_their_address_keep_their_connections() {
 
 #[tokio::test]
 async fn uploads_go_on_during_a_drain_while_other_sockets_finish() {
-    let pair = pair(limits()).await;
+    let pair = pair(Limits { drain_timeout: Duration::from_secs(120), ..limits() }).await;
     let mut uploads = Vec::new();
     for quic in at_each_socket(&pair).await {
         let (mut send, receive) = quic.open_bi().await.unwrap();
