@@ -24,10 +24,17 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Check the tag and build
+      - name: Import the signing key
+        env:
+          SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
+        run: gpg --batch --import <<<"$SIGNING_KEY"
+      - name: Check the tag, build and sign
+        env:
+          FINGERPRINT: ${{ vars.SIGNING_FINGERPRINT }}
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          node/packaging/release --tag "$GITHUB_REF_NAME" --image "ghcr.io/${GITHUB_REPOSITORY,,}" --out target/packages/release
+          node/packaging/release --tag "$GITHUB_REF_NAME" --image "ghcr.io/${GITHUB_REPOSITORY,,}" --out target/packages/release \
+            --sign "$FINGERPRINT" --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/latest/download"
       - uses: actions/upload-artifact@v4
         with:
           name: release
