@@ -35,7 +35,7 @@ GUIDES = {
 # The beginnings of the commands that cannot run here. Each must occur in its guide.
 NOT_RUN = {
     # These need a release's files, a package mirror or systemd.
-    "start/install": ["sudo apt install ", "tar --extract ", "sudo install "],
+    "start/install": ["sudo curl ", "sudo apt update ", "tar --extract ", "sudo install "],
     "features/protection": ["sudo apt install "],
     # These need a framework's project, and the second does not end.
     "features/functions": ["npm install ", "starling functions dev"],
