@@ -11,7 +11,7 @@ import sys
 
 import machines
 import transcript
-from machines import ADDRESSES, CERT, DIR, INTERNET, KEY, SITE, shell
+from machines import ADDRESSES, CERT, DIR, INTERNET, KEY, SITE
 from origin import FILES, Origin
 from reader import (
     CREATE,
@@ -66,12 +66,6 @@ BEGINNINGS = {
 # In these guides, the site's name still leads to another server.
 NOT_MOVED = ["site/moving", "network/several-cdns"]
 
-ROUTER = f"""router id {INTERNET};
-protocol device {{ }}
-protocol kernel {{ ipv4 {{ export all; }}; }}
-protocol bgp {{ local as 64500; neighbor {ADDRESSES["lon-1"]} as 64512; passive; ipv4 {{ import all; export none; }}; }}
-"""
-
 
 def start_nginx(lines):
     temporary = "".join(f"{use}_temp_path {DIR}/{use};" for use in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
@@ -96,9 +90,7 @@ def start_servers(name):
     if name == "features/protection":
         shutil.copytree("/etc/modsecurity", DIR / "modsecurity")
     if name == "network/anycast":
-        shell("echo 1 >/proc/sys/net/ipv4/ip_forward")
-        (DIR / "bird.conf").write_text(ROUTER)
-        machines.start("bird", "-f", "-c", DIR / "bird.conf", "-s", DIR / "bird.sock")
+        machines.start_router()
 
 
 def follow(name):

@@ -75,6 +75,12 @@ auth-zone:
     for-downstream: no
 """
 
+ROUTER = f"""router id {INTERNET};
+protocol device {{ }}
+protocol kernel {{ ipv4 {{ export all; }}; }}
+protocol bgp {{ local as 64500; neighbor {ADDRESSES["lon-1"]} as 64512; passive; ipv4 {{ import all; export none; }}; }}
+"""
+
 
 def until(what, attempt):
     """Returns the first result of `attempt` that is true. A refused connection counts as false."""
@@ -176,6 +182,12 @@ def start_resolver(records):
     (DIR / "unbound.conf").write_text(UNBOUND)
     start("unbound", "-d", "-c", DIR / "unbound.conf")
     await_port(53)
+
+
+def start_router():
+    shell("echo 1 >/proc/sys/net/ipv4/ip_forward")
+    (DIR / "bird.conf").write_text(ROUTER)
+    start("bird", "-f", "-c", DIR / "bird.conf", "-s", DIR / "bird.sock")
 
 
 def records_in(text):
