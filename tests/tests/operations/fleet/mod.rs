@@ -22,6 +22,16 @@ async fn the_page_of_each_reference_topic_shows_real_output() {
     follow("reference.py").await;
 }
 
+mod long {
+    use super::{follow, require};
+
+    #[tokio::test]
+    async fn debian_hosts_follow_the_guides_from_the_repository_to_the_removal() {
+        ["bird", "debian_hosts"].into_iter().for_each(require);
+        follow("packages.py").await;
+    }
+}
+
 async fn follow(name: &str) {
     ["namespaces", "nftables", "pebble", "unbound", "dig", "curl"].into_iter().for_each(require);
     let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
