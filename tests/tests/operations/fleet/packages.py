@@ -107,6 +107,7 @@ def from_the_repository_to_the_removal(built):
         install(first)
         follow(fences("start/one-machine"), first)
         follow(fences("operate/monitoring"), first)
+        first.run("sudo systemctl reload starling")
         announce_prefix(first, laptop=second)
 
         install(second)
