@@ -69,7 +69,8 @@ mod tests {
 
     /// Asserts that a message of a release is read as this call and no other, and written as it was.
     fn keeps<C: NodeCall>(message: Value) {
-        assert_eq!(C::decode(&message).expect("it is read").encode(), message);
+        let written = C::decode(&message).expect("it is read").encode();
+        assert_eq!(serde_json::from_str::<Value>(&written).unwrap(), message);
         let (_, state) = FakeNode::start([], &CancellationToken::new());
         assert_eq!(CALLS.iter().filter_map(|answer| answer(&state, &message)).count(), 1, "{message}");
     }

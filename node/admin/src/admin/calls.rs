@@ -36,10 +36,13 @@ pub(super) trait NodeCall: Clone + Serialize + DeserializeOwned + Send + Sync + 
     /// Answers it at this node.
     fn run(self, state: &AdminState) -> impl Future<Output = Answer<Self::Reply>> + Send;
 
-    fn encode(&self) -> Value {
-        let wrap =
-            |inner, name: &&str| if inner == json!({}) { json!(name) } else { json!({ *name: inner }) };
-        Self::PATH.iter().rev().fold(json!(self), wrap)
+    /// It writes text at once, since every purge sends its audit entry this way. No name needs escaping.
+    fn encode(&self) -> String {
+        let arguments = serde_json::to_string(self).expect("the arguments of a call are JSON");
+        Self::PATH.iter().rev().fold(arguments, |inner, name| match inner.as_str() {
+            "{}" => format!(r#""{name}""#),
+            _ => format!(r#"{{"{name}":{inner}}}"#),
+        })
     }
 
     fn decode(message: &Value) -> Option<Self> {
@@ -52,13 +55,13 @@ pub(super) trait NodeCall: Clone + Serialize + DeserializeOwned + Send + Sync + 
     }
 }
 
-struct Message(Value);
+struct Message(String);
 
 impl Rpc for Message {
     type Reply = Bytes;
 
     fn into_call(self) -> Call {
-        Call::Admin(self.0.to_string().into())
+        Call::Admin(self.0.into())
     }
 
     fn read(reply: Reply) -> Result<Bytes, CallError> {
