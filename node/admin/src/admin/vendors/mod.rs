@@ -45,10 +45,12 @@ const REFUSALS: [(&str, Refusal); 5] = [
 
 /// Adds the state of the vendors' handlers to a router, and the translation of their errors.
 pub(super) fn layers(router: Router<Api>) -> Router<Api> {
-    router
-        .layer(Extension(Arc::new(edgegrid::Nonces::default())))
-        .layer(Extension(Arc::new(invalidations::Invalidations::default())))
-        .layer(middleware::from_fn(translate_errors))
+    // Each call of `layer` boxes the route, which costs every request an allocation for each layer around it.
+    router.layer((
+        middleware::from_fn(translate_errors),
+        Extension(Arc::new(invalidations::Invalidations::default())),
+        Extension(Arc::new(edgegrid::Nonces::default())),
+    ))
 }
 
 /// Rewrites errors into the vendor's format, including those for unknown paths.
