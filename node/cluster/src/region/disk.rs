@@ -358,8 +358,9 @@ impl Disk {
             let entry = self.decode_entry(key, value)?;
             bytes += value.len();
             let is_wanted = range.contains(&entry.log_id.index) && (bytes <= bytes_max || found.is_empty());
+            let wants_next = is_wanted && range.contains(&entry.log_id.index.saturating_add(1));
             found.extend(is_wanted.then_some(entry));
-            Ok(is_wanted)
+            Ok(wants_next)
         };
         self.db.scan(Log, &from.to_be_bytes(), &mut take).map_err(|error| error.in_dir(&self.path))?;
         Ok(found)

@@ -153,6 +153,11 @@ impl Running {
         self.raft.metrics().borrow().clone()
     }
 
+    /// Reads the metrics without a copy. `read` must take no lock, since Raft waits for it.
+    pub fn with_metrics<T>(&self, read: impl FnOnce(&Metrics) -> T) -> T {
+        read(&self.raft.metrics().borrow())
+    }
+
     pub fn group_id(&self) -> Option<u64> {
         id_and_epoch(self.raft.metrics().borrow().membership_config.membership())
             .map(|(group_id, _)| group_id)
@@ -256,7 +261,7 @@ impl Member {
 
     /// Whether the log on disk lacks entries known before this call. An unreadable log counts as lacking them.
     pub async fn has_lost(&self, known: Option<Version>, running: &Running) -> bool {
-        self.lacks(known, &running.metrics()) && running.end().await < known
+        running.with_metrics(|metrics| self.lacks(known, metrics)) && running.end().await < known
     }
 
     pub async fn run(self: &Arc<Self>, stop: CancellationToken) {

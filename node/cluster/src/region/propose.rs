@@ -99,7 +99,8 @@ impl Member {
             attempts += 1;
             let running = self.running();
             let leads = running.as_ref().is_some_and(Running::leads);
-            let is_led = running.is_some_and(|running| running.metrics().current_leader.is_some());
+            let is_led = running
+                .is_some_and(|running| running.with_metrics(|metrics| metrics.current_leader.is_some()));
             let left = deadline.saturating_duration_since(Instant::now());
             if left <= PAUSE || (!may_forward && !leads) {
                 let why = self.absent_majority().unwrap_or(why);
@@ -244,7 +245,8 @@ impl Member {
             return not("the leader has not yet applied what was committed before it");
         }
         let known = self.known_head();
-        let metrics = running.metrics();
+        let (term, silent_ms) =
+            running.with_metrics(|metrics| (metrics.current_term, metrics.millis_since_quorum_ack));
         let epoch = running.epoch();
         if self.is_lost.load(Relaxed) || self.has_lost(known, running).await {
             self.unlock_key(proposal.key, held);
@@ -256,7 +258,7 @@ impl Member {
             });
         }
         let patience = 2 * u64::try_from(self.settings.election.as_millis()).unwrap_or(u64::MAX);
-        if metrics.millis_since_quorum_ack.is_some_and(|silent| silent > patience) {
+        if silent_ms.is_some_and(|silent| silent > patience) {
             self.unlock_key(proposal.key, held);
             return not("the leader cannot reach a majority of the voters");
         }
@@ -280,8 +282,7 @@ impl Member {
             _ => None,
         };
         // This comes last, so that a transfer need not wait for the queue of changes to the catalog.
-        let term = metrics.current_term;
-        let still_leads = running.leads() && running.metrics().current_term == term;
+        let still_leads = running.leads() && running.with_metrics(|metrics| metrics.current_term) == term;
         let Some(writing) = Arc::clone(&self.writing).try_read_owned().ok().filter(|_| still_leads) else {
             setting.into_iter().for_each(|setting| self.unlock_key(CATALOG, setting));
             self.unlock_key(key, held);

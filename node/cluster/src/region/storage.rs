@@ -94,7 +94,10 @@ impl RaftLogStorage<Types> for LogStore {
                 disk.add(&mut writes, entry)?;
             }
             let own = entries.last().map(|last| last.log_id).filter(|last| disk.is_own(last, me));
-            let before = if own.is_some() { disk.last()? } else { None };
+            let mut before = entries.first().and_then(|first| disk.syncing.written_before(first.log_id));
+            if own.is_some() && before.is_none() {
+                before = disk.last()?;
+            }
             // After a power cut, a demoted voter must not be the only node with the entry that demotes it.
             let changes_members =
                 entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Membership(_)));

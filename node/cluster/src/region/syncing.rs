@@ -46,6 +46,14 @@ impl Syncing {
         });
     }
 
+    /// The entry before `next`, if the same leader has just written it. A leader removes no entry within its term.
+    pub fn written_before(&self, next: LogId) -> Option<LogId> {
+        self.0
+            .borrow()
+            .written
+            .filter(|last| last.leader_id == next.leader_id && last.index + 1 == next.index)
+    }
+
     /// The part of Raft's commit position that may be published.
     pub fn visible(&self, committed: Option<LogId>) -> Option<LogId> {
         let state = self.0.borrow();
