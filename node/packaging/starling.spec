@@ -14,7 +14,7 @@ Version: %{package_version}
 Release: %{package_release}
 Summary: CDN in one binary
 License: Apache-2.0
-# rpmbuild adds the versions of glibc and libstdc++ that the symbols of the binaries need.
+# rpmbuild adds the versions of the libraries that the symbols of the binaries need.
 Requires: systemd
 Requires(pre,post,preun): systemd
 Recommends: ca-certificates
@@ -42,30 +42,12 @@ USERS
 
 %post
 # The argument counts the installed versions, so it is 1 unless this is an upgrade.
-[ "$1" -gt 1 ] || systemctl --quiet --no-reload enable starling.service || true
-[ -d /run/systemd/system ] || exit 0
-
-modprobe -q tcp_bbr 2>/dev/null || true
-# Apply all files that set these values, in order, because a later one may override ours.
-/usr/lib/systemd/systemd-sysctl --prefix=net.core.rmem_max --prefix=net.core.wmem_max --prefix=net.ipv4.tcp_wmem \
-    --prefix=net.ipv4.tcp_allowed_congestion_control --prefix=net.ipv4.tcp_slow_start_after_idle || true
-systemctl daemon-reload || true
-
-# Reads the configuration as the service does: with its environment, from its directory, as its user.
-check() {
-    systemd-run --quiet --wait --collect --unit=starling-check --uid=starling --property=WorkingDirectory=-/var/lib/starling \
-        --property=EnvironmentFile=-/etc/starling/node.env /usr/bin/starling config check /etc/starling/node.toml
-}
-
 if [ "$1" -eq 1 ]; then
-    systemctl start starling.service || true
-elif check; then
-    systemctl try-restart starling.service || true
+    systemctl --quiet --no-reload enable starling.service || true
+    /usr/lib/starling/activate install systemctl restart
 else
-    echo "starling: this release does not take the configuration, so the one before it still runs." >&2
-    echo "starling: see journalctl -u starling-check, correct /etc/starling/node.toml, then: systemctl restart starling" >&2
+    /usr/lib/starling/activate upgrade systemctl try-restart
 fi
-systemctl try-restart 'starling-connect@*.service' || true
 
 %preun
 # An upgrade runs this script too, with the argument 1.
@@ -82,6 +64,7 @@ systemctl --quiet --no-reload disable starling.service starling-connect@.service
 %config(noreplace) /etc/logrotate.d/starling
 /usr/bin/*
 /usr/lib/*.d/*
+/usr/lib/starling
 /usr/lib/systemd/system/*
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*

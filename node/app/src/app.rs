@@ -20,6 +20,7 @@ mod process;
 mod public;
 mod reload;
 mod settings;
+mod shutdown;
 mod steering;
 #[cfg(test)]
 mod tests;
@@ -27,12 +28,13 @@ mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, future::OptionFuture};
+use futures_util::FutureExt;
 use starling_analytics::Analytics;
 use starling_base::{
     access_log::AccessLog,
     clock::Clock,
-    tasks::{Supervisor, named, spawn_blocking},
+    listen::Overlap,
+    tasks::{Supervisor, named},
 };
 use starling_rocksdb::formats;
 use starling_state::services;
@@ -44,24 +46,17 @@ pub(crate) use self::{applied::Applied, settings::Settings};
 use self::{
     calls::Calls,
     core::Core,
-    listeners::Listeners,
+    listeners::{Listeners, Sockets},
     reload::{Reload, Started},
 };
 pub use self::{
     listeners::Addresses,
-    process::{run, run_on},
+    process::{run, run_command, run_on},
 };
 use crate::{
     config::{self, Config},
     routing::{Announcers, Routing},
 };
-
-/// Each log gets this long to be flushed at shutdown.
-const LOG_TIMEOUT: Duration = Duration::from_secs(5);
-/// Functions get this long for their work after a response.
-const FUNCTIONS_TIMEOUT: Duration = Duration::from_secs(5);
-/// The bound on all steps of a shutdown that do not wait for traffic.
-const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// A running node. Several can run in one process, because they share no state.
 ///
@@ -73,6 +68,8 @@ pub struct Running {
     routing: Routing,
     analytics: Analytics,
     drain_timeout: Duration,
+    sockets: Sockets,
+    overlap: Overlap,
     front: JoinHandle<()>,
     stop_front: CancellationToken,
     admin: JoinHandle<()>,
@@ -115,6 +112,7 @@ impl Running {
         let lifetime_max_ms = config.store.object_lifetime_max_ms;
         let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
         let mut listeners = Listeners::bind(&config, &identity, sources.is_some())?;
+        let (sockets, overlap) = (listeners.copy_sockets(&config)?, listeners.front.overlap());
         let admin_addresses = listeners.admin.addresses();
         let parse = move |name: &str, text: &str| {
             config::parse_service(name, text, lifetime_max_ms)
@@ -181,11 +179,13 @@ impl Running {
         let front = front.map(|drained| tracing::info!(?drained, "all client connections are closed"));
         let admin = admin.run(admin_state, stop_admin.clone());
         Ok(Self {
-            front: core.tasks.spawn(named("client listeners", &stop_front, front.boxed())),
+            front: core.response_tasks.spawn(named("client listeners", &stop_front, front.boxed())),
             admin: core.tasks.spawn(named("admin API", &stop_admin, admin.boxed())),
             drain_timeout: config.front.limits.drain_timeout,
             core,
             addresses,
+            sockets,
+            overlap,
             reload,
             routing,
             analytics,
@@ -204,57 +204,5 @@ impl Running {
         if Arc::clone(&self.reload).run().await.is_ok() {
             self.core.audit.record_own("reload", None, "by a signal".to_owned());
         }
-    }
-
-    /// The longest that [`stop`](Self::stop) takes.
-    fn stop_limit(&self) -> Duration {
-        self.routing.stop_limit().max(starling_cluster::region::RESIGN_TIMEOUT)
-            + 2 * self.drain_timeout
-            + starling_bucket::HAND_OVER_TIMEOUT
-            + END_LIMIT
-    }
-
-    /// Drains and stops the node. Requests get the drain timeout to finish, and no task outlives this call.
-    pub async fn stop(self) {
-        let core = self.core;
-        tracing::info!("draining");
-        core.draining.send_replace(true);
-        core.edge.flush_writes().await;
-        let resign = OptionFuture::from(core.mesh.as_ref().map(|mesh| mesh.replication.group.resign()));
-        tokio::join!(self.routing.leave(), resign);
-        core.ending.send_replace(true);
-        core.buckets.hand_over().await;
-        core.telemetry.step_down();
-        core.purges.close().await;
-        if let Some(mesh) = &core.mesh {
-            mesh.leave().await;
-        }
-        self.stop_front.cancel();
-        // The task reports its own failure.
-        let _ = self.front.await;
-        self.routing.end();
-        core.functions.drain(FUNCTIONS_TIMEOUT).await;
-        core.stop.cancel();
-        if let Some(mesh) = &core.mesh {
-            mesh.refuse();
-        }
-        core.edge.drain(self.drain_timeout).await;
-        self.analytics.close().await;
-        if let Some(mesh) = core.mesh {
-            mesh.close().await;
-        }
-        // The spool lies in the data directory, which the store keeps locked.
-        let _ = tokio::time::timeout(LOG_TIMEOUT, core.telemetry.close()).await;
-        core.audit.flush().await;
-        core.store.close().await;
-        self.stop_admin.cancel();
-        // An error of the admin API no longer matters.
-        let _ = self.admin.await;
-        core.tasks.close();
-        core.tasks.wait().await;
-        let access_log = core.access_log;
-        // The log reports its own flush errors. A hung disk may block the flush for ever.
-        let closing = spawn_blocking(move || access_log.close());
-        let _ = tokio::time::timeout(LOG_TIMEOUT, closing).await;
     }
 }

@@ -10,6 +10,7 @@ pub mod join;
 pub mod mesh;
 mod process;
 pub mod released;
+pub mod restart;
 pub mod routing;
 mod status;
 mod warm;

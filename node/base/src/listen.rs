@@ -2,21 +2,23 @@
 
 mod accept;
 mod connection_limiter;
+pub mod inherited;
+mod overlap;
 mod rate_limiter;
 
 use std::{
     io,
-    net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, TcpListener as StdListener, UdpSocket},
+    net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener as StdListener, UdpSocket},
 };
 
-use listenfd::ListenFd;
-use parking_lot::Mutex;
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
 pub use self::{
     accept::{Drained, accept, log_panic},
     connection_limiter::{ConnectionLimiter, ConnectionLimits, ConnectionPermit, Full},
+    inherited::{PassedSocket, inherit},
+    overlap::Overlap,
     rate_limiter::{Rate, RateLimiter},
 };
 
@@ -27,32 +29,9 @@ pub const TLS_RECORD_BYTES: usize = (16 << 10) - 64;
 /// Buffers of a UDP socket for QUIC, where the system allows.
 pub const QUIC_BYTES: usize = 4 << 20;
 
-/// Inherited listeners that are still unclaimed. They are global to the process, like its environment.
-static INHERITED: Mutex<Vec<StdListener>> = Mutex::new(Vec::new());
-
-/// Adopts the service manager's listeners (`LISTEN_FDS`, sd_listen_fds(3)), including the clients in their backlogs.
-/// [`tcp`] returns them by address.
-///
-/// Listeners that are not `wanted` are shut down to free their addresses. Call this before starting threads, because it
-/// changes the environment.
-pub fn inherit(wanted: &[SocketAddr]) {
-    let mut given = ListenFd::from_env();
-    // Other kinds of descriptors are left alone.
-    let listeners = (0..given.len()).filter_map(|index| given.take_tcp_listener(index).ok().flatten());
-    let (kept, others): (Vec<_>, Vec<_>) =
-        listeners.partition(|listener| listener.local_addr().is_ok_and(|address| wanted.contains(&address)));
-    for listener in others {
-        // The service manager has the same socket: closing it here would not end it.
-        let _ = SockRef::from(&listener).shutdown(Shutdown::Both);
-    }
-    INHERITED.lock().extend(kept);
-}
-
 /// Listens on `address`. A recently used address can be reused at once.
 pub fn tcp(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
-    if let Some(listener) = inherited(address) {
-        listener.set_nonblocking(true)?;
-        SockRef::from(&listener).listen(backlog)?;
+    if let Some(listener) = inherited::tcp(address, backlog)? {
         return TcpListener::from_std(listener);
     }
     let socket = socket(address, Type::STREAM, Protocol::TCP)?;
@@ -69,6 +48,9 @@ pub fn udp(address: SocketAddr) -> io::Result<Socket> {
 
 /// A UDP socket at `address` that holds bursts of QUIC, as far as the system allows.
 pub fn quic(address: SocketAddr) -> io::Result<UdpSocket> {
+    if let Some(socket) = inherited::udp(address) {
+        return Ok(socket);
+    }
     let socket = udp(address)?;
     // Smaller buffers work too.
     for (setting, granted) in enlarge_buffers(&socket) {
@@ -108,12 +90,6 @@ pub fn client(address: IpAddr) -> IpAddr {
         },
         v4 => v4,
     }
-}
-
-fn inherited(address: SocketAddr) -> Option<StdListener> {
-    let mut inherited = INHERITED.lock();
-    let place = inherited.iter().position(|listener| listener.local_addr().is_ok_and(|at| at == address))?;
-    Some(inherited.swap_remove(place))
 }
 
 fn socket(address: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket> {

@@ -73,6 +73,12 @@ fn write(mut to: impl Write, line: impl Display) -> io::Result<()> {
     to.flush()
 }
 
+/// Whether standard error goes to systemd's journal: see `JOURNAL_STREAM` in systemd.exec(5).
+pub fn is_journal() -> bool {
+    let own = nix::sys::stat::fstat(std::io::stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
+    own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -109,6 +109,8 @@ pub(crate) enum Command {
     Blackhole(blackhole::BlackholeOptions),
     /// Reload a node's configuration and certificates, as SIGHUP does
     Reload(ClientOptions),
+    /// Replace this machine's node by a new process, while the old one finishes its downloads
+    Restart(crate::restart::RestartOptions),
     /// Make this machine a node of a mesh, with a token of `starling cluster invite`
     Join(join::JoinOptions),
     /// Create a cluster, and invite or admit machines
@@ -175,7 +177,7 @@ pub(crate) const GROUPS: [(&str, &str); 8] = [
     ("Content", "purge receipts warm push deploy functions"),
     ("Diagnostic", "status doctor why requests logs stats usage top rum ring ready"),
     ("Access", "dashboard team login logout tokens grants audit"),
-    ("Mesh", "node cluster join peers regions settings config reload records backup restore"),
+    ("Mesh", "node cluster join peers regions settings config reload restart records backup restore"),
     ("Network", "dns routes drain undrain blackhole steering"),
     ("Migration", "import compare plan"),
     ("Other", "version completions"),
@@ -238,6 +240,7 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Grants(options) => block_on(grants::run(options)),
         Command::Blackhole(options) => block_on(blackhole::run(options)),
         Command::Reload(options) => block_on(node::reload(options)),
+        Command::Restart(options) => Ok(crate::restart::run(&options)),
         Command::Join(options) => block_on(join::join(options)),
         Command::Cluster { command } => match command {
             ClusterCommand::Create(options) => block_on(join::create(options)),

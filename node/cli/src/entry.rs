@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+use starling_app::restart::Inheritance;
 
 use super::{
     command::{self, Cli},
@@ -23,6 +24,12 @@ pub fn main() -> ExitCode {
         None => program = help::with_grouped_help(program),
     }
 
-    let matches = program.get_matches_from(words);
+    let is_node = words.get(1).is_some_and(|word| word == "node");
+    let matches = program.try_get_matches_from(words).unwrap_or_else(|error| {
+        if is_node && let Ok(Some(inheritance)) = Inheritance::take() {
+            inheritance.report_failure(error.to_string());
+        }
+        error.exit()
+    });
     command::run(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command)
 }

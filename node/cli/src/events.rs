@@ -6,6 +6,8 @@
 use std::io::{self, IsTerminal, Write};
 
 use starling_app::config::{LogFormat, LogSettings};
+use starling_base::output::is_journal;
+use tracing::Level;
 use tracing_subscriber::{fmt::MakeWriter, util::SubscriberInitExt};
 
 /// The library exports the modules of these crates. Any other crate `starling_NAME` is itself `starling::NAME`, except that
@@ -26,9 +28,11 @@ pub fn log_to_stderr(log: &LogSettings) {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(has_colours)
-        .with_writer(Stderr::default());
+        .with_writer(Stderr { is_journal: is_journal(), ..Stderr::default() });
     // An existing subscriber stays.
     let _ = match log.format {
+        // The journal has a time of its own.
+        LogFormat::Text if is_journal() => subscriber.without_time().finish().try_init(),
         LogFormat::Text => subscriber.finish().try_init(),
         LogFormat::Json => subscriber.json().flatten_event(true).finish().try_init(),
     };
@@ -61,6 +65,9 @@ fn library_path(target: &str) -> Option<String> {
 #[derive(Default)]
 struct Stderr {
     target: String,
+    is_journal: bool,
+    /// What gives each line its priority in the journal: see sd-daemon(3).
+    prefix: &'static str,
 }
 
 impl MakeWriter<'_> for Stderr {
@@ -71,22 +78,35 @@ impl MakeWriter<'_> for Stderr {
     }
 
     fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
-        Self { target: event.target().to_owned() }
+        let prefix = match *event.level() {
+            _ if !self.is_journal => "",
+            Level::ERROR => "<3>",
+            Level::WARN => "<4>",
+            Level::INFO => "<6>",
+            _ => "<7>",
+        };
+        Self { target: event.target().to_owned(), is_journal: self.is_journal, prefix }
     }
 }
 
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let Some(path) = library_path(&self.target) else {
-            return io::stderr().write_all(line).map(|()| line.len());
-        };
-        io::stderr().write_all(renamed(&String::from_utf8_lossy(line), &self.target, &path).as_bytes())?;
+        let mut text = String::from_utf8_lossy(line);
+        if let Some(path) = library_path(&self.target) {
+            text = renamed(&text, &self.target, &path).into();
+        }
+        io::stderr().write_all(prefixed(self.prefix, &text).as_bytes())?;
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         io::stderr().flush()
     }
+}
+
+/// Puts a prefix before each line of a text.
+pub(crate) fn prefixed(prefix: &str, text: &str) -> String {
+    text.split_inclusive('\n').flat_map(|line| [prefix, line]).collect()
 }
 
 /// A text line has the target before the message, and a JSON line has it in a member after the message.

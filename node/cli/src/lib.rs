@@ -42,6 +42,7 @@ mod records;
 mod regions;
 pub mod released;
 mod requests;
+mod restart;
 mod restore;
 mod ring;
 mod routes;

@@ -6,13 +6,15 @@ use serde_json::json;
 use starling_app::{
     app,
     config::{self, LogFormat, flags::NodeOptions},
+    restart::Inheritance,
 };
-use starling_base::{
-    listen,
-    output::{causes, complain},
-};
+use starling_base::output::{causes, complain, is_journal};
 
-use super::{Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, events::log_to_stderr, show};
+use super::{
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
+    events::{log_to_stderr, prefixed},
+    show,
+};
 
 /// Each disk bounds its own threads, and one that hangs keeps them all. That must leave threads for the others.
 const BLOCKING_THREADS_MAX: usize = 8_192;
@@ -23,11 +25,13 @@ const BLOCKING_IDLE_MAX: Duration = Duration::from_millis(300);
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn run(options: &NodeOptions) -> Result<u8, ClientError> {
+    let Some(mut inheritance) = Inheritance::take().map_err(ClientError::Runtime)? else { return Ok(DONE) };
     let sources = options.sources();
     let config = match config::load(&sources) {
         Ok(config) => config,
         Err(error) => {
-            complain(error);
+            report_failure(&error.to_string());
+            inheritance.report_failure(error.to_string());
             return Ok(FAILED);
         }
     };
@@ -36,7 +40,6 @@ pub(super) fn run(options: &NodeOptions) -> Result<u8, ClientError> {
         tracing::warn!(target: "starling::cli", "{note}");
     }
 
-    listen::inherit(&[&config.front.http[..], &config.front.https].concat());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_keep_alive(BLOCKING_IDLE_MAX)
@@ -44,16 +47,24 @@ pub(super) fn run(options: &NodeOptions) -> Result<u8, ClientError> {
         .build()
         .map_err(ClientError::Runtime)?;
     let is_json = config.log.format == LogFormat::Json;
-    let ended = app::run_on(&runtime, config, sources);
-    match &ended {
-        Ok(()) => {}
-        Err(error) if is_json => complain(json!({ "level": "ERROR", "message": causes(error) })),
-        Err(error) => complain(format_args!("starling: {}", causes(error))),
+    let ended = app::run_command(&runtime, config, sources, &mut inheritance);
+    if let Err(error) = &ended {
+        let cause = causes(error);
+        report_failure(&if is_json {
+            json!({ "level": "ERROR", "message": cause }).to_string()
+        } else {
+            format!("starling: {cause}")
+        });
+        inheritance.report_failure(cause);
     }
 
     // A thread that is blocked on a hung disk cannot be cancelled.
     runtime.shutdown_timeout(END_TIMEOUT);
     Ok(if ended.is_ok() { DONE } else { FAILED })
+}
+
+fn report_failure(text: &str) {
+    complain(prefixed(if is_journal() { "<3>" } else { "" }, text));
 }
 
 pub(super) async fn ready(options: ClientOptions) -> Result<u8, ClientError> {

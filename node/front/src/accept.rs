@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use socket2::SockRef;
 use starling_base::{
     handler::Scheme,
@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     alt_svc::Offer,
-    client::{Begin, Client, Shared},
+    client::{Begin, Client, FIRST_REQUEST_TIMEOUT, Shared},
     forwarded, h1, h2, h3,
     metrics::Counters,
     proxy_protocol::{self, ProxiedClient},
@@ -121,6 +121,12 @@ impl Acceptor {
             quic.into_iter().for_each(|listener| drop(loops.spawn(Arc::clone(&quic_acceptor).run(listener))));
         }
         shutdown.cancelled().await;
+        if self.shared.overlap.has_begun() {
+            // New clients wait in the backlog for the next process.
+            drop(listeners);
+            self.start_gentle_drain().await;
+            return sum(loops.join_all().await);
+        }
         if !is_outlived {
             // The listeners close when the accept loops end.
             drop(listeners);
@@ -182,7 +188,7 @@ impl Acceptor {
         let connections =
             listen::accept(&listener.inner, &self.closing, Some(&counters.accept_errors), serve).await;
         drop(listener);
-        connections.drain(self.shared.limits.drain_timeout).await
+        connections.drain_until(self.shared.drain_limit()).await
     }
 
     async fn serve(
@@ -203,7 +209,7 @@ impl Acceptor {
         if *wants_header != Some(false) && forwarded::is_trusted(peer.ip(), trusted_proxies) {
             let taken = tokio::select! {
                 taken = proxy_protocol::take(&mut stream, *wants_header == Some(true), limits.head_timeout) => taken,
-                () = self.shared.drain.cancelled() => return,
+                () = self.shared.drain.cancelled().then(|()| tokio::time::sleep(FIRST_REQUEST_TIMEOUT)) => return,
             };
             match taken {
                 Ok(found) => told = found,

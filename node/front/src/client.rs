@@ -12,6 +12,7 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use starling_base::{
     handler::{Begun, ConnectionOptions, Request, Scheme, login::Login},
+    listen::Overlap,
     machine::Machine,
 };
 use starling_proto::{Authority, FieldList};
@@ -32,6 +33,9 @@ use super::{
 /// Connections that get large write buffers on two cores.
 const LARGE_BUFFERS_MAX: usize = 512;
 
+/// In a drain, a connection has this long for its first request. A client does not repeat one that fails on a new connection.
+pub(crate) const FIRST_REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
 /// [`Handler::begin`](starling_base::handler::Handler::begin). Without the handler's type, the front is compiled once.
 pub(crate) type Begin = Arc<dyn Fn(Request) -> Begun + Send + Sync>;
 
@@ -46,6 +50,7 @@ pub(crate) struct Shared {
     pub(crate) window_budget: WindowBudget,
     /// Wakes connections when the drain begins.
     pub(crate) drain: CancellationToken,
+    pub(crate) overlap: Overlap,
     /// Mirrors `drain`, because checking the token takes a lock that all connections share.
     draining: AtomicBool,
     /// Tells the current HTTP/2 connections to close. Later connections get a new token.
@@ -70,6 +75,7 @@ impl Shared {
             window_budget: WindowBudget::default(),
             graceful_close: Mutex::new(drain.child_token()),
             drain,
+            overlap: Overlap::default(),
             draining: AtomicBool::new(false),
             graceful_closes: AtomicU64::new(0),
         }
@@ -87,6 +93,11 @@ impl Shared {
     pub(crate) fn write_buffer_bytes(&self) -> usize {
         let large_max = Machine::current().scale(LARGE_BUFFERS_MAX, 8 << 20) as u64;
         if self.counters.connections_open.get() <= large_max { 128 << 10 } else { 32 << 10 }
+    }
+
+    /// Waits until the connections of a drain are aborted.
+    pub(crate) async fn drain_limit(&self) {
+        self.overlap.drain_limit(self.limits.drain_timeout).await;
     }
 
     pub(crate) fn is_draining(&self) -> bool {

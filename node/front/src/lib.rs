@@ -51,7 +51,11 @@ mod transport;
 use std::{io, net::SocketAddr, os::fd::BorrowedFd, sync::Arc};
 
 use starling_base::timer;
-use starling_base::{handler::Handler, machine::Machine};
+use starling_base::{
+    handler::Handler,
+    listen::{Overlap, PassedSocket},
+    machine::Machine,
+};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -120,6 +124,12 @@ impl Front {
                 Some(tls?)
             }
         };
+        let shared = Arc::new(Shared::new(
+            settings.limits.clone(),
+            settings.trusted_proxies.clone(),
+            settings.proxy_protocol,
+            Arc::default(),
+        ));
         let (mut listeners, mut quic) = (Vec::new(), Vec::new());
         let is_missed =
             |error: &BindError| settings.http3 == Http3::IfFree && matches!(error, BindError::Http3 { .. });
@@ -128,7 +138,7 @@ impl Front {
         }
         for &address in &settings.https {
             let tls = tls.as_ref().filter(|_| settings.http3 != Http3::Off);
-            match tls.map(|tls| listen_twice(address, tls, &settings, queues)).transpose() {
+            match tls.map(|tls| listen_twice(address, tls, &settings, queues, &shared.overlap)).transpose() {
                 Ok(Some((listener, beside))) => {
                     listeners.push(listener);
                     quic.push(beside);
@@ -141,12 +151,6 @@ impl Front {
                 Err(error) => return Err(error),
             }
         }
-        let shared = Arc::new(Shared::new(
-            settings.limits,
-            settings.trusted_proxies,
-            settings.proxy_protocol,
-            Arc::default(),
-        ));
         Ok(Self { listeners, quic, tls, shared, is_outlived: false })
     }
 
@@ -159,6 +163,17 @@ impl Front {
     /// The listening sockets, by their addresses.
     pub fn sockets(&self) -> impl Iterator<Item = (SocketAddr, BorrowedFd<'_>)> {
         self.listeners.iter().map(|listener| (listener.address(), listener.socket()))
+    }
+
+    /// The sockets of HTTP/3, in the order in which another process must adopt them.
+    #[doc(hidden)]
+    pub fn copy_quic_sockets(&self) -> io::Result<Vec<PassedSocket>> {
+        self.quic.iter().flat_map(h3::Listener::copy_sockets).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn overlap(&self) -> Overlap {
+        self.shared.overlap.clone()
     }
 
     /// Declares that the listening sockets stay open for the next process. Clients that connect during the drain are
@@ -211,6 +226,7 @@ fn listen_twice(
     tls: &tls::Tls,
     settings: &Settings,
     queues: usize,
+    overlap: &Overlap,
 ) -> Result<(Listener, h3::Listener), BindError> {
     /// A port that the system chooses is only known to be free for TCP.
     const CHOICES_MAX: usize = 16;
@@ -218,7 +234,7 @@ fn listen_twice(
     loop {
         let listener = listen(address, true, queues)?;
         let address_of_both = listener.address();
-        match h3::Listener::bind(address_of_both, tls, settings, queues) {
+        match h3::Listener::bind(address_of_both, tls, settings, queues, overlap) {
             Ok(quic) => return Ok((listener, quic)),
             Err(h3::ListenError::Tls(error)) => return Err(error.into()),
             Err(h3::ListenError::Socket(source)) => {

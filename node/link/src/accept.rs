@@ -74,7 +74,22 @@ impl Inner {
         let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(self.watch_clients()));
         drop(listener);
         self.stopping.cancel();
-        tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
+        if self.overlap.has_begun() {
+            // Bodies go on over TCP. QUIC mostly carries calls, and the next process needs its port.
+            quic.drain(self.settings.ack_timeout).await;
+            self.close_idle_and_quic().await;
+            if let Err(error) = self.dialler.leave_port() {
+                warn!(%error, "this process may take packets of the mesh from the next one");
+            }
+            self.ports_left.cancel();
+            tcp.drain_until(self.overlap.drain_limit(self.settings.silence_timeout)).await;
+        } else {
+            tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
+            self.close_idle_and_quic().await;
+        }
+    }
+
+    async fn close_idle_and_quic(&self) {
         self.peers.close();
         self.endpoint.close(0u8.into(), b"");
         // Peers that miss the close will time out.

@@ -66,7 +66,7 @@ use std::{
 use parking_lot::Mutex;
 use starling_base::{
     identity::Identity,
-    listen::{self, ConnectionLimiter, ConnectionLimits},
+    listen::{self, ConnectionLimiter, ConnectionLimits, Overlap, PassedSocket},
 };
 use starling_proto::{NodeId, members::View, wire};
 use tokio::{
@@ -127,6 +127,9 @@ struct Inner {
     connections: ConnectionLimiter,
     /// No more requests are taken.
     stopping: CancellationToken,
+    overlap: Overlap,
+    /// In an overlap, the next process may listen from now on.
+    ports_left: CancellationToken,
     totals: Totals,
 }
 
@@ -193,6 +196,8 @@ impl Link {
             }),
             connections: ConnectionLimiter::new(ConnectionLimits::total(settings.connections_max)),
             stopping: CancellationToken::new(),
+            overlap: Overlap::default(),
+            ports_left: CancellationToken::new(),
             totals: Totals::default(),
             settings,
         };
@@ -226,6 +231,30 @@ impl Link {
     /// The TCP and the QUIC address.
     pub fn addresses(&self) -> (SocketAddr, SocketAddr) {
         self.0.addresses
+    }
+
+    /// With an overlap, [`Self::run`] finishes its bodies after the stop, and the link can still ask its peers.
+    #[doc(hidden)]
+    pub fn overlap(&self) -> &Overlap {
+        &self.0.overlap
+    }
+
+    /// Waits until a link that stops in an overlap no longer listens.
+    #[doc(hidden)]
+    pub async fn ports_left(&self) {
+        self.0.ports_left.cancelled().await;
+    }
+
+    /// Closed connections may keep this socket open, so the next process could not bind its own.
+    #[doc(hidden)]
+    pub fn copy_quic_socket(&self) -> std::io::Result<Option<PassedSocket>> {
+        self.0
+            .dialler
+            .port
+            .lock()
+            .as_ref()
+            .map(|socket| PassedSocket::copy(self.0.addresses.1, socket))
+            .transpose()
     }
 
     /// Accepts peers until `stop`, then closes all connections. Requests in progress get `silence_timeout` to finish.

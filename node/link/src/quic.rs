@@ -1,7 +1,13 @@
 //! The QUIC carrier: one socket for both directions, and how connections over it behave.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{SocketAddr, UdpSocket},
+    sync::Arc,
+    time::Duration,
+};
 
+use parking_lot::Mutex;
 use quinn::{
     ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt,
     crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig},
@@ -53,25 +59,51 @@ pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpo
     let mut server = ServerConfig::with_crypto(Arc::new(server));
     server.transport_config(Arc::new(answering));
 
-    let socket = listen::quic(settings.listen_quic)
-        .map_err(|source| LinkError::Listen { address: settings.listen_quic, source })?;
+    let refused = |source| LinkError::Listen { address: settings.listen_quic, source };
+    let socket = listen::quic(settings.listen_quic).map_err(refused)?;
+    let port = Mutex::new(Some(socket.try_clone().map_err(refused)?));
     let runtime = Arc::new(quinn::TokioRuntime);
-    let endpoint = Endpoint::new(EndpointConfig::default(), Some(server), socket, runtime)
-        .map_err(|source| LinkError::Listen { address: settings.listen_quic, source })?;
-    let dialler =
-        Dialler { endpoint: endpoint.clone(), config: ClientConfig::new(Arc::new(client)), idle, dead_after };
+    let endpoint =
+        Endpoint::new(EndpointConfig::default(), Some(server), socket, runtime).map_err(refused)?;
+    let dialler = Dialler {
+        endpoint: Mutex::new(endpoint.clone()),
+        port,
+        config: ClientConfig::new(Arc::new(client)),
+        idle,
+        dead_after,
+    };
     Ok((endpoint, dialler))
 }
 
 /// Opens connections to peers.
 pub(super) struct Dialler {
-    endpoint: Endpoint,
+    endpoint: Mutex<Endpoint>,
+    /// A copy of the socket that peers know, until the link leaves it.
+    pub(super) port: Mutex<Option<UdpSocket>>,
     pub(super) config: ClientConfig,
     idle: IdleTimeout,
     dead_after: Duration,
 }
 
 impl Dialler {
+    /// Leaves the port of a closed endpoint to another process, and dials from a port of its own.
+    pub(super) fn leave_port(&self) -> io::Result<()> {
+        let mut endpoint = self.endpoint.lock();
+        let any_port = SocketAddr::new(endpoint.local_addr()?.ip(), 0);
+        // An endpoint goes on reading the socket before its current one.
+        for _ in 0..2 {
+            endpoint.rebind(UdpSocket::bind(any_port)?)?;
+        }
+        *endpoint = Endpoint::new(
+            EndpointConfig::default(),
+            None,
+            listen::quic(any_port)?,
+            Arc::new(quinn::TokioRuntime),
+        )?;
+        *self.port.lock() = None;
+        Ok(())
+    }
+
     /// Connects to any node at the address, with `window` as the receive limits.
     pub(super) fn connect(
         &self,
@@ -91,7 +123,7 @@ impl Dialler {
             .receive_window(connection_bytes);
         let mut config = self.config.clone();
         config.transport_config(Arc::new(asking));
-        self.endpoint.connect_with(config, address, "node")
+        self.endpoint.lock().connect_with(config, address, "node")
     }
 }
 

@@ -255,7 +255,7 @@ impl Store {
         if let Some(found) = self.lookup_memory(key) {
             return Some(found);
         }
-        if self.0.tiers.volumes.is_empty() {
+        if self.0.tiers.volumes.is_empty() || self.0.tiers.memory.is_retired() {
             return None;
         }
         let counters = &self.0.tiers.counters;
@@ -483,6 +483,20 @@ impl Store {
             // Closing RocksDB would wait for the disk, so leak it.
             std::mem::forget(tiers.clone());
         }
+    }
+
+    /// Closes the store and unlocks its directories for another process. Readers go on, fills pass through memory, and lookups miss.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn hand_over(&self) {
+        let tiers = self.0.tiers.clone();
+        tiers.volumes.is_handed_over.store(true, Relaxed);
+        self.close().await;
+        tiers.memory.retire();
+        let index = tiers.index.clone();
+        // If the disk hangs, the next process reports the lock.
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, spawn_blocking(move || index.close())).await;
+        drop(spawn_blocking(move || tiers.memory.shrink_to_readers()));
     }
 
     /// Filters out hard-purged variants, and those whose disk is lost.

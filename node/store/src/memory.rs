@@ -3,7 +3,10 @@
 //! Small bodies live inside the entry of their head; slices of large ones are entries of their own. [`super::eviction`]
 //! decides what stays.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -100,9 +103,14 @@ impl Cached for Entry {
     }
 }
 
+/// What a retired tier keeps for the fills of its last readers.
+const RETIRED_BYTES_MIN: u64 = 32 << 20;
+
 pub(super) struct Memory {
     cache: BoundedCache<MemKey, Entry>,
-    budget: Lease,
+    budget: Mutex<Lease>,
+    /// Another process applies the purges now, so no head here can be trusted.
+    is_retired: AtomicBool,
     reserved: Mutex<Reserved>,
     reads: RecentReads,
 }
@@ -140,7 +148,8 @@ impl Memory {
         let budget = settings.memory_bytes_max;
         Self {
             cache: BoundedCache::with_disks(budget, settings.slice_bytes.into(), has_disks),
-            budget: memory::budget().charge(Use::Cache, budget),
+            budget: Mutex::new(memory::budget().charge(Use::Cache, budget)),
+            is_retired: AtomicBool::new(false),
             reserved: Mutex::default(),
             reads: RecentReads::new(budget / 2),
         }
@@ -158,12 +167,12 @@ impl Memory {
 
     /// Counts as a use.
     pub fn head(&self, key: &Key) -> Option<CachedHead> {
-        self.cache.get(&MemKey::Head(*key)).and_then(Entry::into_head)
+        self.cache.get(&MemKey::Head(*key)).filter(|_| !self.is_retired()).and_then(Entry::into_head)
     }
 
     /// Does not count as a use.
     pub fn peek_head(&self, key: &Key) -> Option<CachedHead> {
-        self.cache.peek(&MemKey::Head(*key)).and_then(Entry::into_head)
+        self.cache.peek(&MemKey::Head(*key)).filter(|_| !self.is_retired()).and_then(Entry::into_head)
     }
 
     /// One item for each entry, which is `None` for a slice. None counts as a use.
@@ -211,6 +220,33 @@ impl Memory {
         self.cache.get_or_insert_async(&MemKey::Slice(body, start), load).await.map(Entry::into_slice)
     }
 
+    /// Lets every later lookup miss.
+    pub fn retire(&self) {
+        self.is_retired.store(true, Relaxed);
+    }
+
+    pub fn is_retired(&self) -> bool {
+        self.is_retired.load(Relaxed)
+    }
+
+    /// Frees all but the slices that are being read, and lowers the budget to what their readers need; blocks.
+    pub fn shrink_to_readers(&self) {
+        for (key, held) in Vec::from_iter(self.heads().flatten()) {
+            self.remove_head(&key);
+            let CachedHead::Ready(variants) = held else { continue };
+            for body in variants.objects.iter().map(|object| &object.body).filter(|body| !body.has_readers())
+            {
+                body.slice_starts().into_iter().for_each(|start| self.remove_slice(body.id(), start));
+            }
+        }
+        self.reserve(|reserved| {
+            let mut budget = self.budget.lock();
+            // The slices lie unevenly in the cache's shards.
+            let needed = 2 * self.bytes() + RETIRED_BYTES_MIN + reserved.purges + reserved.files;
+            *budget = memory::budget().charge(Use::Cache, needed.min(budget.bytes()));
+        });
+    }
+
     /// Reserves part of the budget for the purge table.
     pub fn leave(&self, bytes: u64) {
         self.reserve(|reserved| reserved.purges = bytes);
@@ -225,8 +261,9 @@ impl Memory {
     fn reserve(&self, change: impl FnOnce(&mut Reserved)) {
         let mut reserved = self.reserved.lock();
         change(&mut reserved);
-        let rest = self.budget.bytes().saturating_sub(reserved.purges + reserved.files);
-        if self.cache.capacity().abs_diff(rest) > self.budget.bytes() / 100 {
+        let budget = self.budget.lock().bytes();
+        let rest = budget.saturating_sub(reserved.purges + reserved.files);
+        if self.cache.capacity().abs_diff(rest) > budget / 100 {
             self.cache.set_capacity(rest);
         }
     }

@@ -12,6 +12,7 @@ mod memory;
 mod mirrors;
 mod monitoring;
 mod people;
+mod restarts;
 mod scripts;
 mod service_manager;
 mod telemetry;

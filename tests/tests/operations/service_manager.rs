@@ -15,7 +15,7 @@ use nix::{
     sys::socket::{ControlMessageOwned, MsgFlags, recvmsg},
 };
 use starling_tests::{
-    Node, NodeBuilder, RawConn, Reply, Request, TEST_TIMEOUT, TestOrigin, free_port, starling,
+    Node, NodeBuilder, RawConn, Reply, Request, TEST_TIMEOUT, TestOrigin, free_port, starling, until,
 };
 use tempfile::TempDir;
 use tokio::{sync::mpsc, time::timeout};
@@ -159,4 +159,54 @@ async fn an_address_that_is_not_configured_any_more_is_free() {
     let _next = next.env("LISTEN_FDS_FIRST_FD", &kept[0].to_string()).start().await;
     let mut connection = RawConn::connect(address).await.expect("it listens at all addresses");
     assert_eq!(connection.send(&Request::get("/")).await.expect("it is answered").status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_fails_refuses_connections() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("hello")).await;
+    let taken = origin.address().to_string();
+    for mistake in [&["--no-such-flag"][..], &["--set", "store.disk_bytes_mx=1"], &["--admin", &taken]] {
+        let mut manager = Manager::start();
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let mut node = manager.node(&origin).http(address).start().await;
+        let kept = manager.receives(&["FDSTORE=1", "FDNAME="]).await.files;
+        assert!(node.stop().await.success());
+
+        let next = manager.node(&origin).http(address).args(mistake).env("LISTEN_FDS", "1");
+        let next = next.env("LISTEN_FDS_FIRST_FD", &kept[0].to_string());
+        assert!(next.try_start_in(tempfile::tempdir().unwrap()).await.is_err());
+        assert!(RawConn::connect(address).await.is_err(), "after {mistake:?} the port takes clients");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_connection_outlasts_an_idle_one_in_a_drain() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("hello")).await;
+    let manager = Manager::start();
+    let node = manager.node(&origin).start().await;
+    let (mut new, mut idle) = (node.connect().await, node.connect().await);
+    idle.send(&Request::get("/")).await.unwrap();
+    node.signal("TERM").await;
+    idle.read_to_close(1).await;
+    assert_eq!(new.send(&Request::get("/")).await.expect("it is answered").status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotating_the_log_reloads_nothing() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("hello")).await;
+    let mut manager = Manager::start();
+    let log = manager.dir.path().join("access.log");
+    let mut node =
+        manager.node(&origin).toml(format!("[log]\naccess = 'full'\naccess_file = {log:?}")).start().await;
+    manager.receives(&["FDSTORE=1", "FDNAME="]).await;
+    manager.receives(&["READY=1", "STATUS=ready"]).await;
+    std::fs::remove_file(&log).unwrap();
+    node.signal("USR1").await;
+    until("the log is open again", async || {
+        node.get("/").await;
+        log.metadata().map_err(|error| error.to_string())
+    })
+    .await;
+    assert!(node.stop().await.success());
+    manager.receives(&["STOPPING=1", "EXTEND_TIMEOUT_USEC=", "STATUS=draining"]).await;
 }

@@ -6,7 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use starling_base::{metrics::Metrics, tasks::Tasks, tokens::Tokens};
+use starling_base::{
+    listen::{PassedSocket, inherited},
+    metrics::Metrics,
+    tasks::Tasks,
+    tokens::Tokens,
+};
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -18,6 +23,9 @@ use super::{
     connections::{self, Admission, Server},
     openapi, router,
 };
+
+/// So many connections wait in an inherited listener.
+const BACKLOG: i32 = 1_024;
 
 /// A listener could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +48,8 @@ impl Admin {
     /// Opens all listeners. It must be called within a runtime.
     pub fn bind(settings: Settings) -> Result<Self, BindError> {
         let bind = |address: &SocketAddr| {
-            let listener = StdListener::bind(address)?;
+            let listener =
+                inherited::tcp(*address, BACKLOG)?.map_or_else(|| StdListener::bind(address), Ok)?;
             listener.set_nonblocking(true)?;
             TcpListener::from_std(listener)
         };
@@ -75,6 +84,16 @@ impl Admin {
     /// The bound addresses, with the ports that the system chose.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect()
+    }
+
+    /// The listeners, for a process that takes over.
+    pub fn copy_sockets(&self) -> io::Result<Vec<PassedSocket>> {
+        self.settings
+            .listen
+            .iter()
+            .zip(&self.listeners)
+            .map(|(address, listener)| PassedSocket::copy(*address, listener))
+            .collect()
     }
 
     /// Serves until `stop`, and then drains its connections.

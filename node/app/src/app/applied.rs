@@ -8,7 +8,7 @@ use super::reload::fixed;
 use crate::config::{Config, Outline};
 
 /// The section of [`fixed`] that holds a key, by the first prefix that fits. A reload applies the keys without one.
-const SECTIONS: [(&str, &str); 19] = [
+const SECTIONS: [(&str, &str); 20] = [
     ("node.cert", ""),
     ("node.key", ""),
     ("node.ticket", ""),
@@ -27,6 +27,7 @@ const SECTIONS: [(&str, &str); 19] = [
     ("anycast", ""),
     ("node.shared_dirs", ""),
     ("node.acme_hook", ""),
+    ("node.overlap_timeout_ms", ""),
     ("store.volumes", ""),
 ];
 const CAPACITY: &str = "anycast (capacity and limits)";

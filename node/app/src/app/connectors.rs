@@ -15,6 +15,8 @@ pub(super) fn start(core: &Core, view: &ReadView, front: &mut Front) -> Hub {
         public: core.public.subscribe(),
         tasks: core.tasks.clone(),
         stop: core.stop.child_token(),
+        stream_tasks: core.response_tasks.clone(),
+        stop_streams: core.stop_responses.child_token(),
     });
     core.edge.current_services().connectors.install(hub.opener());
     let accepting = hub.clone();

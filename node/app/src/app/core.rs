@@ -84,6 +84,9 @@ pub struct Core {
     pub ending: watch::Sender<bool>,
     pub tasks: TaskTracker,
     pub stop: CancellationToken,
+    /// The tasks that responses in progress need. Unlike the others, they go on beside a process that has taken over.
+    pub response_tasks: TaskTracker,
+    pub stop_responses: CancellationToken,
 }
 
 impl Core {
@@ -106,6 +109,7 @@ impl Core {
             None => (None, None),
         };
         let (tracer, stop) = (Tracer::default(), CancellationToken::new());
+        let (response_tasks, stop_responses) = (TaskTracker::new(), CancellationToken::new());
         let labels =
             NodeLabels { node: node.name.clone(), pop: node.pop.clone(), region: node.region.clone() };
         let telemetry = Telemetry::new(telemetry::Parts {
@@ -168,8 +172,8 @@ impl Core {
                 link: mesh.link.clone(),
                 view: mesh.gossip.view(),
                 shields: mesh.shields.clone(),
-                tasks: tasks.clone(),
-                stop: stop.child_token(),
+                tasks: response_tasks.clone(),
+                stop: stop_responses.child_token(),
             })
         });
         let in_mesh = mesh.as_ref().zip(config.mesh.as_ref());
@@ -225,8 +229,8 @@ impl Core {
             buckets: buckets.clone(),
             records: records.clone(),
             clock,
-            tasks: tasks.clone(),
-            stop: stop.child_token(),
+            tasks: response_tasks.clone(),
+            stop: stop_responses.child_token(),
         };
         let functions =
             Functions::with_dir(parts_of_functions, edge.clone(), Some(node.data.join("compiled")));
@@ -259,6 +263,8 @@ impl Core {
             ending,
             tasks,
             stop,
+            response_tasks,
+            stop_responses,
         };
         Ok((core, unstarted))
     }

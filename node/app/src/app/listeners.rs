@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::Context;
 use starling_admin::admin::Admin;
-use starling_base::{identity::Identity, secret::ClusterSecret};
+use starling_base::{identity::Identity, listen::PassedSocket, secret::ClusterSecret};
 use starling_front::{self as front, Certificates, Front};
 use starling_proto::roster::Public;
 
@@ -26,7 +26,25 @@ pub struct Listeners {
     pub admin_certificates: Certificates,
 }
 
+/// Copies of a node's sockets, which keep them open between two processes.
+#[derive(Default)]
+pub struct Sockets {
+    /// The TCP listeners for clients. The service manager keeps these too.
+    pub clients: Vec<PassedSocket>,
+    pub others: Vec<PassedSocket>,
+}
+
 impl Listeners {
+    pub fn copy_sockets(&self, config: &Config) -> std::io::Result<Sockets> {
+        let configured = config.front.http.iter().chain(&config.front.https);
+        let clients = configured
+            .zip(self.front.sockets())
+            .map(|(address, (_, socket))| PassedSocket::copy(*address, socket));
+        let mut others = self.admin.copy_sockets()?;
+        others.extend(self.front.copy_quic_sockets()?);
+        Ok(Sockets { clients: clients.collect::<Result<_, _>>()?, others })
+    }
+
     /// Only the node that owns the process shares its listeners with the service manager.
     pub fn bind(config: &Config, identity: &Identity, owns_process: bool) -> anyhow::Result<Self> {
         let mut front = Front::bind(front::Settings {
@@ -34,8 +52,8 @@ impl Listeners {
             is_anycast: config.anycast.is_some(),
             ..config.front.clone()
         })?;
-        if owns_process {
-            service_manager::keep_listeners(&mut front);
+        if owns_process && service_manager::is_present() {
+            front.outlive();
         }
         let mut admin = Admin::bind(config.admin.clone())?;
         let mut admin_certificates = Certificates::default();

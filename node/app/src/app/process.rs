@@ -1,14 +1,21 @@
-//! Runs a node as a process: signals, the watchdog and readiness notifications.
+//! Runs a node as a process: signals, restarts, the watchdog and readiness notifications.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use anyhow::Context;
+use futures_util::{FutureExt, future::OptionFuture};
 use serde_json::json;
-use starling_base::output::print_line;
+use starling_base::{
+    listen::{PassedSocket, inherited},
+    output::{is_journal, print_line},
+};
+use starling_front::Managed;
 use tokio::{
     runtime::{Handle, Runtime},
-    signal::unix::{SignalKind, signal},
+    signal::unix::{Signal, SignalKind, signal},
+    task::JoinSet,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{Addresses, Applied, Running};
 use crate::{
@@ -18,55 +25,211 @@ use crate::{
         service_manager::{self, KeepAlive},
         watchdog::Watchdog,
     },
+    restart::{Inheritance, Progress, Request, Requests, Successor},
 };
 
 /// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.
 ///
 /// SIGHUP reloads the configuration from `sources`: see [`super::reload`]. Only a failed start returns an error, and it leaves
 /// nothing open.
-pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be handled")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be handled")?;
-    let mut hangup = signal(SignalKind::hangup()).context("SIGHUP cannot be handled")?;
-
-    let sources = (sources, Applied::new(&config));
-    let is_json = config.log.format == LogFormat::Json;
-    let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
-    let _keep_alive = KeepAlive::start(&Handle::current());
-    let limits = &mut config.front.limits;
-    limits.connections_max = open_files::raise(limits.connections_max);
-    huge_pages::avoid_if_small();
-    let node = Running::start_from(config, Some(sources)).await?;
-    announce(node.addresses(), is_json);
-    print_line(if is_json { r#"{"message":"ready"}"# } else { "ready" });
-    tracing::info!("ready");
-    service_manager::ready("ready");
-    loop {
-        tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => {
-                tracing::info!("the node stops after the requests in progress; press Ctrl-C again to stop at once");
-                break;
-            }
-            _ = hangup.recv() => node.reload().await,
-        }
-    }
-    service_manager::stopping(node.stop_limit());
-    tokio::select! {
-        () = node.stop() => tracing::info!("stopped"),
-        _ = interrupt.recv() => tracing::warn!("a second signal aborts the requests in progress"),
-    }
-    Ok(())
+pub async fn run(config: Config, sources: Sources) -> anyhow::Result<()> {
+    serve(config, sources, None).await
 }
 
-/// Waits for [`run`]. The crate that polls a future compiles it, so this crate compiles the node while another core compiles the
-/// commands.
+/// Waits for [`run`].
 pub fn run_on(runtime: &Runtime, config: Config, sources: Sources) -> anyhow::Result<()> {
-    let (is_alone, node) = (config.mesh.is_none(), Box::pin(run(config, sources)));
+    block_on(runtime, config, sources, None)
+}
+
+/// Runs `starling node`, which can also take over from another process, and hand over to the next.
+pub fn run_command(
+    runtime: &Runtime,
+    config: Config,
+    sources: Sources,
+    inheritance: &mut Inheritance,
+) -> anyhow::Result<()> {
+    inheritance.await_turn(&config)?;
+    block_on(runtime, config, sources, Some(inheritance))
+}
+
+/// The crate that polls a future compiles it, so this crate compiles the node while another core compiles the commands.
+fn block_on(
+    runtime: &Runtime,
+    config: Config,
+    sources: Sources,
+    inheritance: Option<&mut Inheritance>,
+) -> anyhow::Result<()> {
+    let (is_alone, node) = (config.mesh.is_none(), Box::pin(serve(config, sources, inheritance)));
     if is_alone {
         return runtime.block_on(node);
     }
     control::block_on(runtime, node).context("the threads of the control plane cannot start")?
+}
+
+async fn serve(
+    config: Config,
+    sources: Sources,
+    inheritance: Option<&mut Inheritance>,
+) -> anyhow::Result<()> {
+    let mut process = Process::new(sources, config.log.format)?;
+    let data = config.node.data.clone();
+    let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
+    let _keep_alive = KeepAlive::start(&Handle::current());
+    huge_pages::avoid_if_small();
+    let node = process.start(config, inheritance.as_deref().map_or(&[], Inheritance::sockets)).await?;
+    if let Some(inheritance) = inheritance {
+        process.requests = Requests::listen(&data);
+        inheritance.report_start();
+    }
+    process.report_ready(&node);
+    let ended = process.serve(node).await;
+    process.finish_retired().await;
+    ended
+}
+
+struct Process {
+    log_format: LogFormat,
+    sources: Sources,
+    requests: Option<Requests>,
+    /// The nodes that only finish their responses. A failed restart leaves one beside the running node.
+    retired: JoinSet<()>,
+    stopping: CancellationToken,
+    terminate: Signal,
+    interrupt: Signal,
+    hangup: Signal,
+    reopen: Signal,
+}
+
+impl Process {
+    fn new(sources: Sources, log_format: LogFormat) -> anyhow::Result<Self> {
+        Ok(Self {
+            log_format,
+            sources,
+            requests: None,
+            retired: JoinSet::new(),
+            stopping: CancellationToken::new(),
+            terminate: signal(SignalKind::terminate()).context("SIGTERM cannot be handled")?,
+            interrupt: signal(SignalKind::interrupt()).context("SIGINT cannot be handled")?,
+            hangup: signal(SignalKind::hangup()).context("SIGHUP cannot be handled")?,
+            reopen: signal(SignalKind::user_defined1()).context("SIGUSR1 cannot be handled")?,
+        })
+    }
+
+    async fn start(&self, mut config: Config, sockets: &[PassedSocket]) -> anyhow::Result<Running> {
+        let latest = config.clone();
+        let started = (self.sources.clone(), Applied::new(&config));
+        let limits = &mut config.front.limits;
+        limits.connections_max = open_files::raise(limits.connections_max);
+        inherited::adopt(
+            sockets,
+            &[&config.front.http[..], &config.front.https, &config.admin.listen].concat(),
+        );
+        let node = Box::pin(Running::start_from(config, Some(started))).await;
+        inherited::close_unclaimed();
+        node.inspect(|node| *node.reload.latest.lock() = Some(latest))
+    }
+
+    fn report_ready(&self, node: &Running) {
+        let is_json = self.log_format == LogFormat::Json;
+        service_manager::keep_listeners(&node.sockets.clients);
+        announce(node.addresses(), is_json);
+        print_line(if is_json { r#"{"message":"ready"}"# } else { "ready" });
+        tracing::info!("ready");
+        service_manager::ready("ready");
+    }
+
+    /// Returns when the node has stopped, or another process runs it.
+    async fn serve(&mut self, mut node: Running) -> anyhow::Result<()> {
+        loop {
+            let request = OptionFuture::from(self.requests.as_ref().map(Requests::next));
+            tokio::select! {
+                _ = self.terminate.recv() => break,
+                _ = self.interrupt.recv() => {
+                    tracing::info!("the node stops after the requests in progress; press Ctrl-C again to stop at once");
+                    break;
+                }
+                _ = self.hangup.recv() => node.reload().await,
+                _ = self.reopen.recv() => node.core.access_log.reopen(),
+                Some(request) = request => match Box::pin(self.restart(node, request)).await? {
+                    Some(running) => node = running,
+                    None => return Ok(()),
+                },
+            }
+        }
+        self.requests = None;
+        self.stopping.cancel();
+        service_manager::stopping(node.stop_limit());
+        tokio::select! {
+            () = node.stop() => tracing::info!("stopped"),
+            _ = self.interrupt.recv() => {
+                tracing::warn!("a second signal aborts the requests in progress");
+                self.retired.abort_all();
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the node that this process goes on with, if the new process fails.
+    async fn restart(&mut self, mut node: Running, request: Request) -> anyhow::Result<Option<Running>> {
+        let successor = match async { Successor::check(node.copy_sockets()?).await }.await {
+            Ok(successor) => successor,
+            Err(error) => {
+                request.refuse(&error);
+                return Ok(Some(node));
+            }
+        };
+        request.tell(&Progress::Checked);
+        node.core.audit.record_own("restart", None, format!("by the local user {}", request.user));
+        let mut config = node.reload.latest.lock().take().expect("the start has set it");
+        node.hand_over().await;
+        self.requests = None;
+        let mesh_address = node.addresses.mesh;
+        self.retired.spawn(node.retire(config.machine.overlap_timeout, self.stopping.clone()));
+
+        let Err(error) = successor.start(mesh_address).await else {
+            // A stop that was ordered meanwhile is meant for the whole service.
+            if self.terminate.recv().now_or_never().is_some() {
+                successor.terminate();
+                self.stopping.cancel();
+            }
+            tracing::info!(
+                pid = successor.pid,
+                "a new process runs the node, and this one finishes its responses"
+            );
+            request.tell(&Progress::Done { pid: successor.pid });
+            return Ok(None);
+        };
+        // The retired node keeps its own certificates.
+        config.front.managed = Arc::new(Managed::new(config.front.managed.suffices()));
+        let data = config.node.data.clone();
+        match self.start(config, &successor.sockets).await {
+            Ok(node) => {
+                self.requests = Requests::listen(&data);
+                self.report_ready(&node);
+                request.refuse(&error);
+                Ok(Some(node))
+            }
+            Err(own) => {
+                successor.sockets.iter().for_each(PassedSocket::refuse);
+                // The service manager starts the node again once this process has ended.
+                self.stopping.cancel();
+                let own = own
+                    .context(format!("the new process has failed ({error:#}), and the former cannot go on"));
+                request.tell(&Progress::Failed { cause: format!("{own:#}") });
+                Err(own)
+            }
+        }
+    }
+
+    async fn finish_retired(&mut self) {
+        while !self.retired.is_empty() {
+            tokio::select! {
+                _ = self.retired.join_next() => {}
+                _ = self.terminate.recv() => self.stopping.cancel(),
+                _ = self.interrupt.recv() => return,
+            }
+        }
+    }
 }
 
 /// Prints each listener's address, so that a caller that asked for port 0 learns the real port.
@@ -85,7 +248,10 @@ fn announce(addresses: &Addresses, is_json: bool) {
                 true => json!({ "message": "listening", "listener": kind, "address": address }).to_string(),
                 false => format!("listening {kind}={address}"),
             });
-            tracing::info!(%address, "listening for {kind}");
+            // The journal has both streams.
+            if !is_journal() {
+                tracing::info!(%address, "listening for {kind}");
+            }
         }
     }
 }

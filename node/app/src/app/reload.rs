@@ -42,6 +42,8 @@ pub struct Reload {
     store: Store,
     pub(crate) settings: Settings,
     pub applied: Arc<Applied>,
+    /// The configuration in effect, with which a process goes on after a failed restart.
+    pub(super) latest: Mutex<Option<Config>>,
     /// It covers the tasks that a reload starts.
     tasks: Supervisor,
     /// It serialises reloads.
@@ -73,6 +75,15 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
     fixed
 }
 
+/// The `reloaded` configuration without the changes of listeners and directories. They wait for a restart, and may be what fails it.
+fn in_effect(running: &Config, reloaded: &Config) -> Config {
+    let Config { node, mut front, store, buckets, admin, log, mesh, .. } = running.clone();
+    if !reloaded.front.certificates.is_empty() {
+        front.certificates.clone_from(&reloaded.front.certificates);
+    }
+    Config { node, front, store, buckets, admin, log, mesh, ..reloaded.clone() }
+}
+
 impl Reload {
     /// Without sources, a reload only reads the certificates again and reopens the access log.
     pub(super) fn new(
@@ -97,6 +108,7 @@ impl Reload {
             store: core.store.clone(),
             settings,
             applied: Arc::new(applied.unwrap_or_default()),
+            latest: Mutex::default(),
             tasks: Supervisor::current(),
             turn: Mutex::default(),
         }
@@ -147,6 +159,9 @@ impl Reload {
         changes.into_iter().for_each(|change| change());
         self.acme.retry();
         let Some(mut config) = config else { return Ok(Vec::new()) };
+        if let Some(latest) = &mut *self.latest.lock() {
+            *latest = in_effect(latest, &config);
+        }
         let (pending, services) = (self.applied.update(&config), config.take_services());
         self.store.set_volumes(&config.disks.volumes);
         let digest = config.services_digest;

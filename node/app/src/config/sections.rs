@@ -79,6 +79,8 @@ starling_proto::settings! {
         public_addresses: Vec<IpAddr> = ip().list().shown("[found](settings.md#addresses)"),
         /// The [settings of the mesh](settings.md#secrets-and-files) may name files in these directories, and in no others.
         shared_dirs: Vec<PathBuf> = file().list_or(&["/etc/starling/shared", "/usr/share/GeoIP", "/var/lib/GeoIP"]),
+        /// After [`starling restart`](restarts.md), the former process has this long to finish its responses.
+        overlap_timeout as "overlap_timeout_ms": std::time::Duration = duration().default("1h"),
     }
 
     /// The keys of `[limits]` that bound all clients together. `front` has those for one client.

@@ -296,10 +296,22 @@ impl Mesh {
 
     /// Stops the Raft group, which still needs the link for that, and then the link.
     pub async fn close(self) {
+        self.stop_group().await;
+        self.link_tasks.stop().await;
+    }
+
+    /// Frees the ports and the Raft log. The bodies for peers go on until [`close`](Self::close) has waited for them.
+    pub(crate) async fn hand_over(&self) {
+        self.stop_group().await;
+        self.link.overlap().begin();
+        self.link_tasks.stop.cancel();
+        self.link.ports_left().await;
+    }
+
+    async fn stop_group(&self) {
         if timeout(GROUP_TIMEOUT, self.group_tasks.stop()).await.is_err() {
             tracing::error!("the region's Raft group did not stop in time; its disk may be stalled");
         }
-        self.link_tasks.stop().await;
     }
 }
 

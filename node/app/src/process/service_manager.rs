@@ -7,8 +7,9 @@
 //! | `/readyz` succeeds | `READY=1` |
 //! | any reload | `RELOADING=1`, then `READY=1` |
 //! | the node drains | `STOPPING=1`, and how long that may take |
-//! | twice in each `WATCHDOG_USEC` | `WATCHDOG=1`, while the runtime makes progress |
-//! | clients' listeners are open | `FDSTORE=1` with each: they stay open until the next process takes them over |
+//! | four times in each `WATCHDOG_USEC` | `WATCHDOG=1`, while the runtime makes progress |
+//! | the node has started | `FDSTORE=1` with each listener for clients: they stay open until the next process takes them over |
+//! | a new process has taken over | `MAINPID=` |
 
 use std::{
     env,
@@ -21,6 +22,7 @@ use std::{
     },
     path::Path,
     process,
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
     time::Duration,
 };
 
@@ -28,11 +30,13 @@ use nix::{
     sys::socket::{ControlMessage, MsgFlags, UnixAddr, sendmsg},
     time::{ClockId, clock_gettime},
 };
-use starling_front::Front;
+use starling_base::listen::PassedSocket;
 use tokio::{runtime::Handle, task::JoinSet};
 
 /// The timeout for sending a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+
+static IS_MAIN: AtomicBool = AtomicBool::new(true);
 
 /// Reports readiness after startup or a reload.
 pub fn ready(status: &str) {
@@ -51,19 +55,36 @@ pub fn stopping(limit: Duration) {
     notify(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=draining", limit.as_micros()));
 }
 
-/// Stores the client listeners with the service manager, so that a restart refuses no connection. The next process
-/// adopts them in [`listen::inherit`](starling_base::listen::inherit).
+pub fn is_present() -> bool {
+    env::var_os(SOCKET).is_some()
+}
+
+/// Stores the client listeners with the service manager, so that a restart refuses no connection.
 ///
 /// Without `FileDescriptorStoreMax=`, systemd silently discards them.
-pub fn keep_listeners(front: &mut Front) {
-    if env::var_os(SOCKET).is_none() {
-        return;
+pub fn keep_listeners(listeners: &[PassedSocket]) {
+    for PassedSocket { address, socket } in listeners {
+        log_failure(send(&format!("FDSTORE=1\nFDNAME={}", file_name(*address)), &[socket.as_raw_fd()]));
     }
-    for (address, socket) in front.sockets() {
-        let name = file_name(address);
-        log_failure(send(&format!("FDSTORE=1\nFDNAME={name}"), &[socket.as_raw_fd()]));
+}
+
+/// Takes the listeners out of the store while the node starts. If it crashes meanwhile, they close with it.
+pub fn take_listeners() -> Vec<PassedSocket> {
+    let listeners = PassedSocket::of_service_manager();
+    for listener in &listeners {
+        notify(&format!("FDSTOREREMOVE=1\nFDNAME={}", file_name(listener.address)));
     }
-    front.outlive();
+    listeners
+}
+
+/// Of several processes that overlap, only one speaks for the service.
+pub fn set_main(is_main: bool) {
+    IS_MAIN.store(is_main, SeqCst);
+}
+
+pub fn pass_main_to(pid: u32) {
+    notify(&format!("WATCHDOG=1\nMAINPID={pid}"));
+    set_main(false);
 }
 
 /// Sends watchdog pings from the runtime until it is dropped.
@@ -80,7 +101,7 @@ impl KeepAlive {
             let beating = async move {
                 loop {
                     notify("WATCHDOG=1");
-                    tokio::time::sleep(limit / 2).await;
+                    tokio::time::sleep(limit / 4).await;
                 }
             };
             beat.spawn_on(beating, runtime);
@@ -114,7 +135,7 @@ fn log_failure(sent: io::Result<()>) {
 }
 
 fn send(message: &str, files: &[RawFd]) -> io::Result<()> {
-    match env::var_os(SOCKET) {
+    match env::var_os(SOCKET).filter(|_| IS_MAIN.load(SeqCst)) {
         Some(name) => send_to(&name, message, files),
         None => Ok(()),
     }

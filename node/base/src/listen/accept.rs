@@ -12,6 +12,7 @@ use std::{
 use tokio::{
     net::{TcpListener, TcpStream},
     task::{JoinError, JoinSet},
+    time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +65,7 @@ pub async fn accept<L: Listener, Task: Future<Output = ()> + Send + 'static>(
                     errors.into_iter().for_each(Counter::increment);
                     let address = listener.address().ok().map(tracing::field::display);
                     tracing::warn!(address, %error, "a listener cannot accept connections for a moment");
-                    tokio::time::sleep(ERROR_PAUSE).await;
+                    sleep(ERROR_PAUSE).await;
                 }
                 None => break,
             },
@@ -75,14 +76,24 @@ pub async fn accept<L: Listener, Task: Future<Output = ()> + Send + 'static>(
 
 impl Connections {
     /// Waits up to `limit` for the connections to end, and aborts the rest.
-    pub async fn drain(mut self, limit: Duration) -> Drained {
-        let drained = self.wait(limit).await;
+    pub async fn drain(self, limit: Duration) -> Drained {
+        self.drain_until(sleep(limit)).await
+    }
+
+    #[doc(hidden)]
+    pub async fn drain_until(mut self, limit: impl Future) -> Drained {
+        let drained = self.wait_until(limit).await;
         self.abort().await;
         drained
     }
 
     /// The first half of [`Self::drain`].
     pub async fn wait(&mut self, limit: Duration) -> Drained {
+        self.wait_until(sleep(limit)).await
+    }
+
+    #[doc(hidden)]
+    pub async fn wait_until(&mut self, limit: impl Future) -> Drained {
         let before = self.0.len();
         let ended = async {
             while let Some(ended) = self.0.join_next().await {
@@ -90,7 +101,11 @@ impl Connections {
             }
         };
         // A timeout shows in the tasks that are left.
-        let _ = tokio::time::timeout(limit, ended).await;
+        tokio::select! {
+            biased;
+            () = ended => {}
+            _ = limit => {}
+        }
         Drained { finished: before - self.0.len(), aborted: self.0.len() }
     }
 

@@ -61,7 +61,7 @@ impl Hub {
                 return Err(io::Error::other("only a node of the mesh may use its connectors"));
             }
             Hello::Dial(wanted) => {
-                parts.tasks.start_until(&parts.stop, self.clone().open_for_peer(tls, wanted))
+                parts.stream_tasks.start_until(&parts.stop_streams, self.clone().open_for_peer(tls, wanted))
             }
             Hello::Census => {
                 let names: Vec<_> = self

@@ -59,6 +59,9 @@ pub struct Parts {
     pub public: watch::Receiver<Public>,
     pub tasks: TaskTracker,
     pub stop: CancellationToken,
+    /// The streams for other nodes, which go on after `stop` while the node finishes its responses.
+    pub stream_tasks: TaskTracker,
+    pub stop_streams: CancellationToken,
 }
 
 #[derive(Clone)]

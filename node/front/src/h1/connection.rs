@@ -36,7 +36,7 @@ use super::{
     write,
 };
 use crate::{
-    client::{Client, Shared},
+    client::{Client, FIRST_REQUEST_TIMEOUT, Shared},
     refusal::Refusal,
     slow_reader::SlowReaderGuard,
     timer::Timer,
@@ -196,6 +196,7 @@ impl<T: Transport> Connection<T> {
     async fn read_head(&mut self) -> Result<(), Next> {
         let is_idle = self.wire.input.is_empty() && self.served > 0;
         let mut is_tidy = !is_idle;
+        let mut has_last_chance = false;
         let limits = &self.client.shared.limits;
         let (head_timeout, idle_timeout) = (limits.head_timeout, limits.idle_timeout);
         let read = poll_fn(|cx| {
@@ -207,7 +208,12 @@ impl<T: Transport> Connection<T> {
                 let asks_token = !std::mem::replace(&mut self.is_drain_watched, true);
                 if self.client.shared.is_draining() || (asks_token && self.drain.as_mut().poll(cx).is_ready())
                 {
-                    return Poll::Ready(None);
+                    if is_idle {
+                        return Poll::Ready(None);
+                    }
+                    if !std::mem::replace(&mut has_last_chance, true) {
+                        self.timer.set(FIRST_REQUEST_TIMEOUT.min(head_timeout));
+                    }
                 }
             }
             match is_idle {

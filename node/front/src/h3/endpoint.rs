@@ -16,7 +16,7 @@ use quinn_proto::HashedConnectionIdGenerator;
 use starling_base::{
     congestion,
     handler::Scheme,
-    listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained},
+    listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained, Overlap, PassedSocket},
     secret::ClusterSecret,
 };
 use starling_proto::{http3::Code, priority::QuicWindow};
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Handshake, Link, connection, number,
-    sockets::{self, SocketIds},
+    sockets::{self, Place, Port, SocketIds},
     tokens,
     upload::{CONNECTION_WINDOW, STREAM_WINDOW},
 };
@@ -58,6 +58,7 @@ const END_TIME: Duration = Duration::from_secs(1);
 pub(crate) struct Listener {
     endpoints: Vec<Endpoint>,
     address: SocketAddr,
+    port: Port,
 }
 
 impl Listener {
@@ -66,6 +67,7 @@ impl Listener {
         tls: &Tls,
         settings: &Settings,
         sockets: usize,
+        overlap: &Overlap,
     ) -> Result<Self, ListenError> {
         let crypto = QuicServerConfig::try_from(tls.quic()?).expect("TLS 1.3 has what QUIC begins with");
         let mut config = ServerConfig::with_crypto(Arc::new(crypto));
@@ -76,14 +78,25 @@ impl Listener {
             .incoming_buffer_size(INCOMING_BYTES_MAX / 16)
             .incoming_buffer_size_total(INCOMING_BYTES_MAX);
         tokens::enable(&mut config, settings.secret.as_ref());
-        let sockets = sockets::bind(address, sockets)?;
-        let count = sockets.len();
-        let endpoint = |(index, socket)| {
-            let own = endpoint_config(settings.reset_secret.as_ref(), index, count);
+        let port = sockets::bind(address, sockets)?;
+        let endpoint = |(position, &number): (usize, &u16)| {
+            let place = Place {
+                number,
+                position,
+                count: port.own.len(),
+                is_inherited: port.is_inherited,
+                overlap: overlap.clone(),
+            };
+            let own = endpoint_config(settings.reset_secret.as_ref(), place);
+            let socket = port.sockets[usize::from(number)].try_clone()?;
             Endpoint::new(own, Some(config.clone()), socket, Arc::new(quinn::TokioRuntime))
         };
-        let endpoints = sockets.into_iter().enumerate().map(endpoint).collect::<io::Result<_>>()?;
-        Ok(Self { endpoints, address })
+        let endpoints = port.own.iter().enumerate().map(endpoint).collect::<io::Result<_>>()?;
+        Ok(Self { endpoints, address, port })
+    }
+
+    pub(crate) fn copy_sockets(&self) -> impl Iterator<Item = io::Result<PassedSocket>> {
+        self.port.sockets.iter().map(|socket| PassedSocket::copy(self.address, socket))
     }
 }
 
@@ -97,7 +110,7 @@ pub(crate) enum ListenError {
 
 /// With the same keys, a restarted node recognises the connections of its last run, and resets them at their next packet (RFC
 /// 9000 section 10.3).
-fn endpoint_config(secret: Option<&ClusterSecret>, socket: usize, count: usize) -> EndpointConfig {
+fn endpoint_config(secret: Option<&ClusterSecret>, place: Place) -> EndpointConfig {
     let mut config = EndpointConfig::default();
     if let Some(secret) = secret {
         config.reset_key(Arc::new(ResetKey(hmac::Key::new(
@@ -108,7 +121,7 @@ fn endpoint_config(secret: Option<&ClusterSecret>, socket: usize, count: usize) 
     let id_key = secret.map(|secret| u64::from_le_bytes(secret.subkey("QUIC connection ids")));
     config.cid_generator(move || {
         let all = id_key.map(HashedConnectionIdGenerator::from_key).unwrap_or_default();
-        Box::new(SocketIds { all, socket, count })
+        Box::new(SocketIds { all, place: place.clone() })
     });
     config
 }
@@ -177,14 +190,19 @@ impl QuicAcceptor {
         };
         let mut connections = listen::accept(&endpoint, &self.closing, None, serve).await;
         let refuse = async {
-            // A refused client connects over TCP at once, instead of waiting for an answer here.
             while let Some(incoming) = endpoint.accept().await {
-                incoming.refuse();
+                if self.shared.overlap.has_begun() {
+                    // The client sends its packet again, and reaches the next process.
+                    incoming.ignore();
+                } else {
+                    // The client connects over TCP at once, instead of waiting for an answer here.
+                    incoming.refuse();
+                }
             }
             std::future::pending().await
         };
         let drained = tokio::select! {
-            drained = connections.wait(self.shared.limits.drain_timeout) => drained,
+            drained = connections.wait_until(self.shared.drain_limit()) => drained,
             never = refuse => never,
         };
         endpoint.close(number(Code::NoError), b"");

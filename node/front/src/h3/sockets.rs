@@ -1,105 +1,183 @@
 //! Several UDP sockets on one port, each with its own endpoint.
 //!
-//! The kernel picks the socket by the first byte of a packet's connection id, and an endpoint issues only ids that lead to
-//! itself. A client that changes its address thus keeps its endpoint. Closing a socket renumbers the others, so all must
-//! stay open until the last connection has ended.
+//! A connection id ends with the number of its endpoint's socket, and the kernel steers by that number. A client thus keeps its
+//! endpoint when it changes its address, and when another process takes over the port. Handshakes go to the sockets of the newest
+//! process, by the first byte of their id.
+//!
+//! Closing a socket renumbers the others. A process therefore keeps all sockets of the port open, passes them on, and reads those
+//! that no earlier process still reads.
 
 use std::{
     io,
     net::{SocketAddr, UdpSocket},
+    os::{linux::net::SocketAddrExt, unix::net as unix},
     time::Duration,
 };
 
 use nix::{
     libc::{
-        BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_JA, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET, sock_filter,
-        sock_fprog,
+        BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_H, BPF_JA, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD,
+        BPF_RET, sock_filter, sock_fprog,
     },
-    sys::socket::{setsockopt, sockopt::AttachReusePortCbpf},
+    sys::{
+        socket::{setsockopt, sockopt::AttachReusePortCbpf},
+        stat::fstat,
+    },
 };
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, HashedConnectionIdGenerator, InvalidCid};
 use socket2::SockRef;
-use starling_base::listen;
+use starling_base::listen::{self, Overlap, inherited};
 
-/// Binds `count` sockets in the kernel's order, or one if the system cannot steer packets among them.
-pub(crate) fn bind(address: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
-    // The first one does not share its port yet, so it fails if another process is there.
-    let mut sockets = vec![listen::quic(address)?];
-    if count > 1 {
-        match join(&sockets[0], count) {
-            Ok(others) => sockets.extend(others),
-            Err(error) => tracing::warn!(%address, %error, "HTTP/3 has one socket instead of {count}"),
-        }
-    }
-    Ok(sockets)
-}
-
-fn join(first: &UdpSocket, count: usize) -> io::Result<Vec<UdpSocket>> {
-    let address = first.local_addr()?;
-    SockRef::from(first).set_reuse_port(true)?;
-    let another = |_| {
-        let socket = listen::udp(address)?;
-        listen::enlarge_buffers(&socket);
-        socket.set_reuse_port(true)?;
-        socket.bind(&address.into())?;
-        Ok(UdpSocket::from(socket))
-    };
-    let others = (1..count).map(another).collect::<io::Result<_>>()?;
-    let step = |code: u32, k| sock_filter { code: code as u16, jt: 0, jf: 0, k };
-    let load_byte = |offset| step(BPF_LD | BPF_B | BPF_ABS, offset);
-    // The highest bit marks a long header, whose id begins at byte 6 instead of 1 (RFC 8999 section 5).
-    let mut program = [
-        load_byte(0),
-        sock_filter { jf: 2, ..step(BPF_JMP | BPF_JSET, 0x80) },
-        load_byte(6),
-        step(BPF_JMP | BPF_JA, 1),
-        load_byte(1),
-        step(BPF_ALU | BPF_MOD, count as u32),
-        step(BPF_RET | BPF_A, 0),
-    ];
-    setsockopt(
-        first,
-        AttachReusePortCbpf,
-        &sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() },
-    )?;
-    Ok(others)
-}
-
+const HASHED_BYTES: usize = 8;
 /// The hashed part of an id has only 24 random bits, and `quinn` does not check that the id of a Retry is unused. Without these further
 /// bytes, some handshakes at a busy node would reach another client's connection, and time out.
 const RANDOM_BYTES: usize = 4;
+/// Where an id has the number of its socket.
+const NUMBER_AT: usize = HASHED_BYTES + RANDOM_BYTES;
 
-/// The connection ids that lead to one of `count` sockets.
-pub(super) struct SocketIds {
-    pub(super) all: HashedConnectionIdGenerator,
-    pub(super) socket: usize,
-    pub(super) count: usize,
+#[derive(Debug)]
+pub(crate) struct Port {
+    /// In the kernel's order, which gives each its number.
+    pub(crate) sockets: Vec<UdpSocket>,
+    /// The numbers of those that this process reads.
+    pub(crate) own: Vec<u16>,
+    pub(super) is_inherited: bool,
+    claims: Vec<unix::UnixDatagram>,
 }
 
-impl SocketIds {
-    fn leads_here(&self, id: &ConnectionId) -> bool {
-        id.first().is_some_and(|byte| usize::from(*byte) % self.count == self.socket)
+/// Takes `count` sockets, or one if the system cannot steer packets among them.
+pub(crate) fn bind(address: SocketAddr, count: usize) -> io::Result<Port> {
+    let mut sockets: Vec<_> = std::iter::from_fn(|| inherited::udp(address)).collect();
+    let is_inherited = !sockets.is_empty();
+    if !is_inherited {
+        // It does not share its port yet, so this fails if another process is there.
+        sockets.push(listen::quic(address)?);
     }
+    let mut port = Port { sockets, own: Vec::new(), is_inherited, claims: Vec::new() };
+    match port.claim(count).and_then(|()| port.steer()) {
+        Err(error) if !is_inherited => {
+            tracing::warn!(%address, %error, "HTTP/3 has one socket instead of {count}");
+            port.sockets.truncate(1);
+            port.own = vec![0];
+        }
+        steered => steered?,
+    }
+    Ok(port)
+}
+
+impl Port {
+    /// A claim is a name in the abstract namespace of unix(7), which the kernel frees however the process ends.
+    fn claim(&mut self, count: usize) -> io::Result<()> {
+        for number in 0..u16::MAX {
+            if usize::from(number) == self.sockets.len() {
+                self.sockets.push(another(&self.sockets[0])?);
+            }
+            let name = format!("starling-quic-{}", fstat(&self.sockets[usize::from(number)])?.st_ino);
+            match unix::UnixDatagram::bind_addr(&unix::SocketAddr::from_abstract_name(name)?) {
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => continue,
+                claim => self.claims.push(claim?),
+            }
+            self.own.push(number);
+            if self.own.len() == count {
+                return Ok(());
+            }
+        }
+        Err(io::ErrorKind::AddrInUse.into())
+    }
+
+    fn steer(&self) -> io::Result<()> {
+        if self.sockets.len() == 1 {
+            return Ok(());
+        }
+        let step = |code: u32, k| sock_filter { code: code as u16, jt: 0, jf: 0, k };
+        let load_byte = |offset| step(BPF_LD | BPF_B | BPF_ABS, offset);
+        let mut program = vec![
+            // The highest bit marks a long header, whose id begins at byte 6 instead of 1 (RFC 8999 section 5).
+            load_byte(0),
+            sock_filter { jf: 2, ..step(BPF_JMP | BPF_JSET, 0x80) },
+            load_byte(6),
+            step(BPF_JMP | BPF_JA, 4),
+            // A short header names its socket, unless that has ended with an earlier run.
+            step(BPF_LD | BPF_H | BPF_ABS, 1 + NUMBER_AT as u32),
+            sock_filter { jt: 1, ..step(BPF_JMP | BPF_JGE, self.sockets.len() as u32) },
+            step(BPF_RET | BPF_A, 0),
+            load_byte(1),
+            // The first byte of the id picks one of this process's sockets.
+            step(BPF_ALU | BPF_MOD, self.own.len() as u32),
+        ];
+        for (place, number) in (0..).zip(&self.own) {
+            program.extend([
+                sock_filter { jf: 1, ..step(BPF_JMP | BPF_JEQ, place) },
+                step(BPF_RET, (*number).into()),
+            ]);
+        }
+        // No packet comes this far, but the kernel wants every jump to have a target.
+        program.push(step(BPF_RET, 0));
+        let program = sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
+        Ok(setsockopt(&self.sockets[0], AttachReusePortCbpf, &program)?)
+    }
+}
+
+fn another(first: &UdpSocket) -> io::Result<UdpSocket> {
+    let address = first.local_addr()?;
+    SockRef::from(first).set_reuse_port(true)?;
+    let socket = listen::udp(address)?;
+    listen::enlarge_buffers(&socket);
+    socket.set_reuse_port(true)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+/// One socket among those of its port.
+#[derive(Clone)]
+pub(super) struct Place {
+    pub(super) number: u16,
+    /// Its position among the `count` sockets of this process.
+    pub(super) position: usize,
+    pub(super) count: usize,
+    pub(super) is_inherited: bool,
+    pub(super) overlap: Overlap,
+}
+
+impl Place {
+    fn gets_handshake(&self, id: &[u8]) -> bool {
+        id.first().is_some_and(|byte| usize::from(*byte) % self.count == self.position)
+    }
+
+    /// Whether no other endpoint can have a connection with this id.
+    fn answers_for(&self, id: &[u8]) -> bool {
+        let Some(&[high, low]) = id.get(NUMBER_AT..) else { return false };
+        let number = u16::from_be_bytes([high, low]);
+        let is_alone = !self.is_inherited && !self.overlap.has_begun();
+        number == self.number || (is_alone && usize::from(number) >= self.count)
+    }
+}
+
+/// The connection ids that lead to one socket.
+pub(super) struct SocketIds {
+    pub(super) all: HashedConnectionIdGenerator,
+    pub(super) place: Place,
 }
 
 impl ConnectionIdGenerator for SocketIds {
     fn generate_cid(&mut self) -> ConnectionId {
         loop {
-            let id = self.all.generate_cid();
-            if self.leads_here(&id) {
-                return ConnectionId::new(&[&id[..], &rand::random::<[u8; RANDOM_BYTES]>()].concat());
+            let hashed = self.all.generate_cid();
+            if self.place.gets_handshake(&hashed) {
+                let random = rand::random::<[u8; RANDOM_BYTES]>();
+                return ConnectionId::new(&[&hashed[..], &random, &self.place.number.to_be_bytes()].concat());
             }
         }
     }
 
     /// The kernel steers a batch from one address by its first packet. A stray one must not reset another endpoint's connection.
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
-        let hashed = id.get(..self.all.cid_len()).filter(|_| self.leads_here(id)).ok_or(InvalidCid)?;
+        let hashed = id.get(..HASHED_BYTES).filter(|_| self.place.answers_for(id)).ok_or(InvalidCid)?;
         self.all.validate(&ConnectionId::new(hashed))
     }
 
     fn cid_len(&self) -> usize {
-        self.all.cid_len() + RANDOM_BYTES
+        NUMBER_AT + size_of::<u16>()
     }
 
     fn cid_lifetime(&self) -> Option<Duration> {
@@ -113,11 +191,25 @@ mod tests {
 
     use super::*;
 
+    fn ids(number: u16) -> SocketIds {
+        let place = Place { number, position: 1, count: 2, is_inherited: false, overlap: Overlap::default() };
+        SocketIds { all: HashedConnectionIdGenerator::from_key(7), place }
+    }
+
     #[test]
     fn the_ids_of_a_busy_endpoint_are_valid_and_distinct() {
-        let mut ids = SocketIds { all: HashedConnectionIdGenerator::new(), socket: 1, count: 2 };
+        let mut ids = ids(1);
         let issued: HashSet<_> = (0..20_000).map(|_| ids.generate_cid()).collect();
         assert_eq!(issued.len(), 20_000);
         assert!(issued.iter().all(|id| id.len() == ids.cid_len() && ids.validate(id).is_ok()));
+    }
+
+    #[test]
+    fn an_endpoint_resets_no_connection_that_another_may_have() {
+        let (own, of_sibling, of_other_process) = (ids(1), ids(0).generate_cid(), ids(3).generate_cid());
+        assert!(own.validate(&of_sibling).is_err());
+        assert!(own.validate(&of_other_process).is_ok(), "that process has ended");
+        own.place.overlap.begin();
+        assert!(own.validate(&of_other_process).is_err(), "it may be the successor");
     }
 }

@@ -208,7 +208,8 @@ impl Managed {
         }
     }
 
-    pub(super) fn suffices(&self) -> bool {
+    #[doc(hidden)]
+    pub fn suffices(&self) -> bool {
         self.suffices
     }
 

@@ -18,7 +18,10 @@ mod slot;
 mod status;
 mod volume;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -53,6 +56,8 @@ pub(crate) struct Volumes {
     members: ArcSwap<Vec<Arc<Member>>>,
     /// Counts the numbers that were tried, and serialises changes of the members.
     numbered: Mutex<usize>,
+    /// The segments of a volume stay readable when it closes.
+    pub is_handed_over: AtomicBool,
 }
 
 impl Volumes {

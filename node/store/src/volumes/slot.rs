@@ -161,7 +161,9 @@ impl Slot {
             }
         };
         let failure = self.stop.run_until_cancelled(failure).await;
-        claim.member.volume.store(None);
+        if failure.is_some() || !disks.tiers.volumes.is_handed_over.load(SeqCst) {
+            claim.member.volume.store(None);
+        }
         self.report(failure.unwrap_or(Closed { state: State::Closing, cause: None }));
         stop.cancel();
         tasks.close();

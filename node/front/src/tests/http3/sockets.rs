@@ -2,7 +2,10 @@
 
 use quinn::ConnectionId;
 
+use starling_base::listen::{PassedSocket, inherited};
+
 use super::*;
+use crate::h3::sockets::Port;
 
 /// Opens one connection at each of the front's sockets.
 async fn at_each_socket(pair: &Pair) -> Vec<Connection> {
@@ -17,19 +20,34 @@ async fn at_each_socket(pair: &Pair) -> Vec<Connection> {
 
 #[test]
 fn the_connection_id_picks_the_socket_whatever_the_sender() {
-    let sockets = crate::h3::sockets::bind(([127, 0, 0, 1], 0).into(), 6).unwrap();
-    assert_eq!(sockets.len(), 6);
-    for id in 0..=u8::MAX {
-        let (sender, socket) = (UdpSocket::bind("127.0.0.1:0").unwrap(), &sockets[usize::from(id) % 6]);
-        socket.set_nonblocking(false).unwrap();
-        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        for packet in [[0x40, id, 0, 0, 0, 0, 0], [0xc0, 0, 0, 0, 1, 8, id]] {
+    let former = crate::h3::sockets::bind(([127, 0, 0, 1], 0).into(), 2).unwrap();
+    let port = take_over(&former, 6);
+    assert_eq!(port.own, [2, 3, 4, 5, 6, 7]);
+    for first in 0..=u8::MAX {
+        let short = |number| [&[0x40, first][..], &[0; 12], &[number]].concat();
+        let handshake = vec![0xc0, 0, 0, 0, 1, 8, first];
+        for (packet, number) in
+            [(handshake, 2 + first % 6), (short(first % 8), first % 8), (short(8), 2 + first % 6)]
+        {
+            let (sender, socket) =
+                (UdpSocket::bind("127.0.0.1:0").unwrap(), &port.sockets[usize::from(number)]);
+            socket.set_nonblocking(false).unwrap();
+            socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
             sender.send_to(&packet, socket.local_addr().unwrap()).unwrap();
-            let mut received = [0; 7];
-            socket.recv(&mut received).unwrap();
-            assert_eq!(received, packet);
+            let mut received = [0; 16];
+            let length = socket.recv(&mut received).unwrap();
+            assert_eq!(received[..length], packet);
         }
     }
+    drop(former);
+    assert_eq!(take_over(&port, 3).own, [0, 1, 8], "the sockets of a process that has ended are used again");
+}
+
+fn take_over(port: &Port, count: usize) -> Port {
+    let address = port.sockets[0].local_addr().unwrap();
+    let copies = port.sockets.iter().map(|socket| PassedSocket::copy(address, socket).unwrap());
+    inherited::adopt(&Vec::from_iter(copies), &[]);
+    crate::h3::sockets::bind(address, count).unwrap()
 }
 
 #[tokio::test]
