@@ -15,6 +15,7 @@ use anyhow::Context;
 use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize};
 use starling_base::{identity, text};
+use starling_cluster::region::NEW_CLUSTER_FILE;
 use starling_proto::{
     NodeId,
     ticket::{Ticket, cluster_key_from_text, cluster_key_to_text},
@@ -171,6 +172,10 @@ impl Membership {
     pub fn found(&self, member: &Member) -> anyhow::Result<()> {
         self.create_dir()?;
         let file = self.key_file();
+        if !file.exists() {
+            let marker = self.0.with_file_name(NEW_CLUSTER_FILE);
+            fs::write(&marker, "").with_context(|| format!("{} cannot be written", marker.display()))?;
+        }
         let key = if file.exists() { ClusterKey::read(&file) } else { ClusterKey::create(&file) }?;
         if !self.0.join(SECRET_FILE).exists() {
             self.write(SECRET_FILE, &identity::hex(&rand::random::<[u8; 32]>()))?;

@@ -1,6 +1,6 @@
 //! Builds and starts the parts of purging that exist only in a mesh.
 
-use std::sync::Arc;
+use std::{fs, sync::Arc, time::Duration};
 
 use starling_base::{clock::Clock, tasks::Tasks, trust::Trust};
 use starling_link::{Caller, Link};
@@ -51,11 +51,16 @@ impl Replication {
         gossip: &Gossip,
         clock: Clock,
     ) -> Result<Self, OpenError> {
+        let is_new_cluster = fs::remove_file(settings.dir.with_file_name(region::NEW_CLUSTER_FILE)).is_ok();
+        let mut tuning = Tuning::default();
+        if is_new_cluster {
+            tuning.founding_after = Duration::ZERO;
+        }
         let seams = Seams {
             store: store.logs().clone(),
             link: Arc::new(link),
             storage: Arc::new(RocksFiles),
-            tuning: Tuning::default(),
+            tuning,
         };
         Self::open_over(settings, seams, gossip, clock).await
     }

@@ -66,7 +66,7 @@ pub use self::{
     database::{Database, Family, LoadError, Storage, Visit, Write},
     rocks::RocksFiles,
     settings::Settings,
-    tuning::Tuning,
+    tuning::{NEW_CLUSTER_FILE, Tuning},
 };
 use self::{
     member::{FORWARDS_MAX, Member, PROPOSALS_MAX},

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+/// An empty file beside the group's directory, from the creation of the cluster key until the next start. No mesh can know
+/// such a node, so it waits for none.
+pub const NEW_CLUSTER_FILE: &str = "new-cluster";
+
 /// Tests and simulations make these smaller.
 #[derive(Clone, Debug)]
 pub struct Tuning {
