@@ -12,6 +12,7 @@ mod process;
 pub mod released;
 pub mod restart;
 pub mod routing;
+mod stall;
 mod status;
 mod warm;
 

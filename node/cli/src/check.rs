@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, FromArgMatches, Subcommand};
+use clap::Subcommand;
 use starling_app::{
-    config::{self, Config, Form, Sources, flags::NodeOptions},
+    config::{self, Config, Form, PACKAGED_FILE},
     doctor::{self, Needs},
 };
 use starling_base::{
-    output::{complain, print_line},
+    output::{causes, complain, print_line},
     text,
 };
 use starling_service::{
@@ -16,7 +16,7 @@ use starling_service::{
     service::Services,
 };
 
-use super::{DONE, FAILED, services::as_toml, show};
+use super::{DONE, FAILED, host, services::as_toml, show};
 
 const TRIED_SERVICES_MAX: usize = 256;
 
@@ -25,13 +25,35 @@ pub enum ConfigCommand {
     /// Check a node's file, a service or a part of either, and print a summary or every problem with its line
     Check {
         /// The file, or `-` for standard input
-        file: PathBuf,
+        #[arg(required_unless_present = "host")]
+        file: Option<PathBuf>,
+        /// Check that a node would start on this machine: its files, addresses and ports. FILE defaults to
+        /// /etc/starling/node.toml
+        #[arg(long)]
+        host: bool,
     },
+}
+
+pub(super) fn run(command: ConfigCommand) -> u8 {
+    let ConfigCommand::Check { file, host } = command;
+    let file = file.unwrap_or_else(|| PACKAGED_FILE.into());
+    if host { check_host(&file) } else { check(&file) }
+}
+
+fn check_host(file: &Path) -> u8 {
+    let name = file.display();
+    if let Err(error) = host::preflight(file) {
+        complain(format_args!("{}\n{name}: a node would not start on this machine", causes(&error)));
+        return FAILED;
+    }
+    print_line(format_args!("{name}: ok"));
+    DONE
 }
 
 /// Reads a file as `starling node --config` would on this machine, but also takes a part of one.
 pub(super) fn check(file: &Path) -> u8 {
-    let sources = sources_of(file, &[]);
+    host::enter_directory(file);
+    let sources = host::sources(file);
     let is_input = file.as_os_str() == "-";
     let name = if is_input { "standard input".to_owned() } else { file.display().to_string() };
     let text = text::read_or_input(file).map_err(|error| format!("the file cannot be read: {error}"));
@@ -98,23 +120,4 @@ fn redirect_loops(config: &mut Config) -> Vec<String> {
         .iter()
         .filter_map(|service| Some(simulator.redirect_loop(service)?.to_string()))
         .collect()
-}
-
-/// The sources of a node that starts with this file, and with these variables beside those of this process.
-pub(super) fn sources_of(file: &Path, variables: &[(&str, &str)]) -> Sources {
-    let node =
-        NodeOptions::augment_args(clap::Command::new("starling config check").args_override_self(true));
-    // Some flags have variables of their own, which the parser would take only from the process.
-    let flags =
-        variables.iter().filter(|(name, _)| *name != "STARLING_CONFIG").filter_map(|(name, value)| {
-            let flag =
-                node.get_arguments().find(|flag| flag.get_env().is_some_and(|variable| variable == *name))?;
-            Some(format!("--{}={value}", flag.get_long()?).into())
-        });
-    let mut arguments: Vec<std::ffi::OsString> = vec!["".into(), "--config".into(), file.into()];
-    arguments.extend(flags);
-    let options = NodeOptions::from_arg_matches(&node.get_matches_from(arguments));
-    let mut sources = options.unwrap_or_else(|error| error.exit()).sources();
-    sources.environment.extend(variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
-    sources
 }

@@ -249,7 +249,7 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
             ClusterCommand::Init(options) => cluster::run_init(&options),
             ClusterCommand::Admit(options) => cluster::run_admit(&options),
         },
-        Command::Config { command: ConfigCommand::Check { file } } => Ok(check::check(&file)),
+        Command::Config { command } => Ok(check::run(command)),
         Command::Version => {
             print_line(format_args!("starling {VERSION}"));
             Ok(DONE)

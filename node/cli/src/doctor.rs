@@ -12,11 +12,10 @@ use starling_app::{
     config::{self, Sources},
     doctor,
 };
-use starling_base::{output::complain, text};
+use starling_base::output::complain;
 
 use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, check::sources_of, client::trust_hint,
-    escape, show,
+    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, client::trust_hint, escape, host, show,
 };
 
 #[derive(Args, Debug)]
@@ -44,12 +43,16 @@ pub(super) async fn run(mut options: DoctorOptions) -> Result<u8, ClientError> {
     }
     let packaged =
         Some(Path::new(config::PACKAGED_FILE)).filter(|file| options.client.admin.is_none() && file.exists());
-    let sources = options.config.as_deref().or(packaged).map(sources_of_service);
+    let sources = options.config.as_deref().or(packaged).map(host::sources);
     if options.client.admin.is_none() {
         let address = sources.as_ref().and_then(|sources| config::load_admin(sources).ok());
         options.client.admin = address.map(|address| format!("http://{address}"));
     }
     let client = Client::new(&options.client)?;
+    let start_dir = std::env::current_dir().unwrap_or_default();
+    if let Some(file) = sources.as_ref().and_then(|sources| sources.file.as_deref()) {
+        host::enter_directory(file);
+    }
     let diagnosis = match ask(&client, &options).await {
         Ok(diagnosis) => diagnosis,
         Err(
@@ -63,7 +66,7 @@ pub(super) async fn run(mut options: DoctorOptions) -> Result<u8, ClientError> {
     };
     show::print_text(&json!(diagnosis), options.client.json, show::diagnosis(&diagnosis));
     if let Some(file) = &options.bundle {
-        let written = bundle::write(file, &diagnosis, &client, sources.as_ref()).await;
+        let written = bundle::write(&start_dir.join(file), &diagnosis, &client, sources.as_ref()).await;
         written
             .map_err(|error| ClientError::Failed(format!("{} cannot be written: {error}", file.display())))?;
         complain(format_args!(
@@ -115,15 +118,4 @@ fn without_node(error: &ClientError, sources: Option<&Sources>) -> Diagnosis {
     findings.sort_by_key(|finding| finding.severity);
     findings.insert(0, Finding::failure("nodes", "no node answers", remedy).because(error));
     Diagnosis { findings, ..Diagnosis::default() }
-}
-
-/// The sources of the node's service, which also takes variables from `node.env` beside the file.
-fn sources_of_service(file: &Path) -> Sources {
-    let text = text::read(&file.with_file_name("node.env")).unwrap_or_default();
-    let pairs = text.lines().filter_map(|line| line.trim().split_once('='));
-    let variables: Vec<_> = pairs
-        .filter(|(name, _)| name.starts_with("STARLING_"))
-        .map(|(name, value)| (name.trim(), value.trim().trim_matches(['"', '\''])))
-        .collect();
-    sources_of(file, &variables)
 }

@@ -3,7 +3,6 @@
 use std::{
     fs, io,
     net::{IpAddr, SocketAddr},
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -11,25 +10,30 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use nix::unistd::{Gid, Uid, getegid, geteuid, setegid, seteuid};
+use nix::unistd::geteuid;
 use starling_app::{
-    config::{self, Given, PACKAGED_FILE, Sources},
-    join::{self, Fixed, Member, Membership, Request, config_file},
+    config::{self, Given, Override, PACKAGED_FILE},
+    doctor,
+    join::{self, Fixed, Member, Membership, Request, Unanswered, config_file},
 };
 use starling_base::{
     clock::unix_ms,
     identity,
+    memory::patterns,
     output::{causes, complain, print_line},
     text,
 };
+use starling_proto::Backoff;
 use starling_state::invites::InviteToken;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, ClientError, DONE, TIMED_OUT, cluster::name};
+use super::{Client, ClientError, DONE, TIMED_OUT, cluster::name, host};
 
 const MESH_PORT: u16 = 7000;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A mesh that does not answer is asked again for this long, since a machine may join while it boots.
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 #[command(
@@ -78,7 +82,7 @@ pub struct MachineOptions {
     /// [default: /etc/starling/node.toml if that exists, else starling.toml]
     #[arg(long, value_name = "FILE", env = "STARLING_CONFIG")]
     pub config: Option<PathBuf>,
-    /// Do not restart the package's service
+    /// Do not restart the package's service, and only warn of ports that are taken
     #[arg(long)]
     pub no_restart: bool,
 }
@@ -115,8 +119,8 @@ fn with_advice(error: anyhow::Error) -> ClientError {
 struct Machine {
     options: MachineOptions,
     file: PathBuf,
-    /// Whether the file may be replaced.
-    is_untouched: bool,
+    /// The text of the file, if the operator has written it. Any other file may be replaced.
+    own_text: Option<String>,
     given: Given,
     data: PathBuf,
     membership: Membership,
@@ -133,14 +137,19 @@ impl Machine {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             text => Some(text.with_context(|| format!("{} cannot be read", file.display()))?),
         };
-        let given = config::given(&sources(text.as_ref().map(|_| &*file)))?;
+        host::enter_directory(&file);
+        let mut sources = host::sources(&file);
+        if text.is_none() {
+            sources.file = None;
+        }
+        let given = config::given(&sources)?;
         ensure!(
             !given.has_credentials,
             "the configuration has a ticket or a cluster key already: remove `ticket`, `cluster_key` and `cluster_key_pub` first"
         );
         let data = std::path::absolute(&given.node.data)?;
-        let is_untouched = text.is_none_or(|text| config_file::is_untouched(&text));
-        Ok(Self { options, file, is_untouched, given, membership: Membership::of(&data), data })
+        let own_text = text.filter(|text| !config_file::is_untouched(text));
+        Ok(Self { options, file, own_text, given, membership: Membership::of(&data), data })
     }
 
     fn found(self, acme_email: Option<&str>) -> anyhow::Result<Self> {
@@ -149,15 +158,19 @@ impl Machine {
         acme.as_deref().map(config::check_settings).transpose().context("--acme-email")?;
         let first = config_file::first(&self.data, None);
         let member = self.member(self.names()?, default_address, None, Vec::new())?;
-        self.as_owner(|| {
-            self.membership.take_next_key(&member.name)?;
-            self.membership.found(&member)?;
-            self.membership.inherit_acme(acme.as_deref().unwrap_or_default())?;
+        let enrol = |membership: &Membership| {
+            membership.found(&member)?;
+            membership.inherit_acme(acme.as_deref().unwrap_or_default())?;
             // A mesh on loopback is a trial on one machine.
             if !member.mesh.ip().is_loopback() {
-                self.membership.inherit_listeners(&first)?;
+                membership.inherit_listeners(&first)?;
             }
-            self.membership.store(&member, self.fix(Fixed::default()))
+            membership.store(&member, self.fix(Fixed::default()))
+        };
+        self.preflight(&first, enrol).context("no cluster is created, because its node would not start")?;
+        self.as_owner(|| {
+            self.membership.take_next_key(&member.name)?;
+            enrol(&self.membership)
         })?;
         print_line(format_args!(
             "{} is the first node of a new cluster\nkeep a copy of {}: it signs the tickets of all nodes",
@@ -188,25 +201,41 @@ impl Machine {
         })?;
         let [name, region, pop] = names.clone();
         let request = Request::Join { secret: token.secret, name, region, pop, may_shield };
-        let granted = join::ask(&token.addresses, token.cluster, &keypair, &request).await?;
+        let granted =
+            until_answered(|| join::ask(&token.addresses, token.cluster, &keypair, &request)).await?;
         let grant = granted.grant;
         // Behind NAT, the mesh sees another address than the machine has.
         let seen_as =
             grant.seen_as.filter(|seen_as| *seen_as != granted.local && self.options.mesh.is_none());
         let member = self.member(names, || Ok(granted.local), seen_as, grant.peers.clone())?;
+
+        let theirs = grant.config.as_deref().unwrap_or_default();
+        let adopted = config_file::adopted(theirs, &self.data)?;
+        let omissions = config_file::omissions(theirs, self.own_text.as_deref().unwrap_or(&adopted))?;
+        let enrol = |membership: &Membership| {
+            membership.enter(token.cluster, &grant, &member)?;
+            if self.own_text.is_some() {
+                membership.inherit_acme(&adopted)?;
+            }
+            membership.store(&member, self.fix(Fixed::default()))
+        };
+        // Only the grant has the mesh's ports. The invite has counted this machine's key, and admits that again.
+        self.preflight(&adopted, enrol).context(
+            "the node would not start, so this machine has not joined; it can use the same token again",
+        )?;
         self.as_owner(|| {
             if !is_member {
                 self.membership.take_next_key(&member.name)?;
             }
-            self.membership.enter(token.cluster, &grant, &member)?;
-            if !self.is_untouched {
-                self.membership.inherit_acme(grant.config.as_deref().unwrap_or_default())?;
-            }
-            self.membership.store(&member, self.fix(Fixed::default()))
+            enrol(&self.membership)
         })?;
+
         let kind = if granted.ticket.claim.may_shield { "" } else { " as a pure cache" };
         print_line(format_args!("{} has joined the mesh{kind}", describe(&member)));
-        self.configure(&config_file::adopted(grant.config.as_deref().unwrap_or_default(), &self.data)?)?;
+        self.configure(&adopted)?;
+        for omission in omissions {
+            complain(format_args!("starling: note: {omission}"));
+        }
         Ok(Some(self))
     }
 
@@ -273,24 +302,51 @@ impl Machine {
         Ok(Member { name, region, pop, mesh, advertise: self.options.advertise.or(seen_as), peers })
     }
 
-    /// Does work in the data directory as its owner. The node can then read the new files, and could not have misled root by a link.
     fn as_owner<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let user = geteuid();
-        let group = getegid();
-        if !user.is_root() {
-            return work();
+        host::as_owner(&self.data, work)
+    }
+
+    /// Checks the configuration that the node will have as a member. `enrol` writes that membership to a scratch directory.
+    fn preflight(
+        &self,
+        new_text: &str,
+        enrol: impl FnOnce(&Membership) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let scratch = self.data.join("preflight");
+        let mut sources = host::sources(&self.file);
+        let data = Override { flag: "--data".to_owned(), values: vec![scratch.display().to_string()] };
+        sources.flags.insert("node.data".to_owned(), data);
+        let (name, text) = match &self.own_text {
+            Some(text) => (self.file.display().to_string(), text.as_str()),
+            None => ("the new configuration".to_owned(), new_text),
+        };
+
+        let config = self.as_owner(|| {
+            // An interrupted command may have left it.
+            let _ = fs::remove_dir_all(&scratch);
+            fs::create_dir_all(&scratch)
+                .with_context(|| format!("{} cannot be written", self.data.display()))?;
+            enrol(&Membership::of(&scratch))?;
+            let parsed = patterns::accepted(|| config::parse(&name, text, &sources));
+            fs::remove_dir_all(&scratch)?;
+            let mut config = parsed?;
+            config.node.data.clone_from(&self.data);
+            host::ensure_no_failure(doctor::unusable_paths(&config))?;
+            Ok(config)
+        })?;
+
+        let mut findings = doctor::unusable_addresses(&config);
+        // The operator may free a port, or bring an address up, before the node starts.
+        if self.options.no_restart {
+            findings = findings.into_iter().map(|finding| finding.failing_if(false)).collect();
         }
-        let Ok(dir) = fs::metadata(&self.data) else { return work() };
-        setegid(Gid::from_raw(dir.gid())).and_then(|()| seteuid(Uid::from_raw(dir.uid())))?;
-        let done = work();
-        seteuid(user).and_then(|()| setegid(group))?;
-        done
+        host::ensure_no_failure(findings)
     }
 
     /// Writes the configuration unless the operator has one, and checks it.
     fn configure(&self, text: &str) -> anyhow::Result<()> {
         let file = self.file.display();
-        if self.is_untouched {
+        if self.own_text.is_none() {
             // The file may hold tokens. One that exists keeps its owner and mode.
             let written = if self.file.exists() {
                 fs::write(&self.file, text)
@@ -302,7 +358,7 @@ impl Machine {
         } else {
             print_line(format_args!("{file} is yours and stays as it is"));
         }
-        let config = config::load(&sources(Some(&self.file))).with_context(|| {
+        let config = config::load(&host::sources(&self.file)).with_context(|| {
             format!("the machine is a member, but correct {file} before you restart its node")
         })?;
         let listeners = [config.front.http, config.front.https].concat();
@@ -317,7 +373,7 @@ impl Machine {
 
     /// Restarts the package's service, and waits until its node is ready.
     async fn start(&self) -> anyhow::Result<u8> {
-        let is_service = self.file == Path::new(PACKAGED_FILE) && Path::new("/run/systemd/system").exists();
+        let is_service = host::is_service(&self.file);
         if !is_service || self.options.no_restart {
             let by_hand = format!("starling node --config {}", self.file.display());
             print_line(format_args!(
@@ -326,6 +382,7 @@ impl Machine {
             ));
             return Ok(DONE);
         }
+        host::preflight(&self.file).context("the machine is a member, but its node is not restarted")?;
         print_line("restarting the node");
         let status = Command::new("systemctl")
             .args(["restart", "starling"])
@@ -335,7 +392,7 @@ impl Machine {
             status.success(),
             "the machine is a member, but its node did not start: see `journalctl -u starling`"
         );
-        let Ok(admin) = config::load_admin(&sources(Some(&self.file))) else { return Ok(DONE) };
+        let Ok(admin) = config::load_admin(&host::sources(&self.file)) else { return Ok(DONE) };
         let client = Client::to(&admin.to_string(), None, None)?;
         let deadline = Instant::now() + READY_TIMEOUT;
         while !client.is_ready().await.unwrap_or(false) {
@@ -352,8 +409,19 @@ impl Machine {
     }
 }
 
-fn sources(file: Option<&Path>) -> Sources {
-    Sources { file: file.map(Path::to_owned), ..Sources::default() }.with_environment()
+/// Repeats a request to the mesh until a member grants or refuses it, or the time is up.
+async fn until_answered<T, F: Future<Output = anyhow::Result<T>>>(ask: impl Fn() -> F) -> anyhow::Result<T> {
+    let deadline = Instant::now() + RETRY_LIMIT;
+    let mut backoff = Backoff::from_millis(500, 8_000);
+    loop {
+        match ask().await {
+            Err(error) if error.is::<Unanswered>() && Instant::now() + backoff.pause() < deadline => {
+                complain(format_args!("starling: waiting for the mesh: {error}"));
+            }
+            answer => return answer,
+        }
+        sleep(backoff.advance()).await;
+    }
 }
 
 /// The value of a flag or of the configuration, which must not differ.

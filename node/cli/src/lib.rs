@@ -24,6 +24,7 @@ mod events;
 mod functions;
 mod grants;
 mod help;
+mod host;
 mod import;
 mod input;
 mod invites;

@@ -10,8 +10,8 @@ use clap_complete::Shell;
 use starling_app::config::flags::NodeOptions;
 
 pub use self::options::{
-    ClusterCommand, ImportCommand, InviteOptions, RegionsCommand, RegionsOptions, RestoreOptions,
-    RulesCommand, RulesOptions, ServicesCommand, ServicesOptions,
+    ClusterCommand, ConfigCommand, ImportCommand, InviteOptions, RegionsCommand, RegionsOptions,
+    RestoreOptions, RulesCommand, RulesOptions, ServicesCommand, ServicesOptions,
 };
 use crate::command;
 // These are as they were released, so the binary shares them. One that must grow gets a successor.
@@ -22,7 +22,6 @@ pub use crate::{
     backup::BackupOptions,
     blackhole::BlackholeOptions,
     certificates::{CertificatesCommand, CertificatesOptions},
-    check::ConfigCommand,
     client::ClientOptions,
     cluster::{AdmitOptions, Expiry, InitOptions},
     doctor::DoctorOptions,
@@ -217,7 +216,7 @@ impl From<Command> for command::Command {
             Command::Reload(options) => Self::Reload(options),
             Command::Join(options) => Self::Join(options),
             Command::Cluster { command } => Self::Cluster { command: command.into() },
-            Command::Config { command } => Self::Config { command },
+            Command::Config { command } => Self::Config { command: command.into() },
             Command::Version => Self::Version,
             Command::Completions { shell } => Self::Completions { shell },
             Command::Man { dir } => Self::Man { dir },

@@ -1,10 +1,16 @@
 //! Machines that join a mesh with a token.
 
-use std::fs;
+use std::{fs, path::Path};
 
 use serde_json::json;
-use starling_tests::{Node, Output, Reply, TestOrigin, starling, until};
+use starling_tests::{Node, Output, Reply, TestCa, TestOrigin, starling, until};
 use tempfile::TempDir;
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+};
+
+const FREE_PORTS: &str = "STARLING_HTTP=127.0.0.1:0\nSTARLING_ADMIN=127.0.0.1:0\n";
 
 /// A machine whose configuration file is the operator's own.
 struct Machine {
@@ -18,6 +24,7 @@ impl Machine {
         let toml =
             format!("[node]\ndata = {:?}\n[mesh]\nticket_lifetime_ms = '16s'", dir.path().join("data"));
         fs::write(dir.path().join("starling.toml"), toml).unwrap();
+        fs::write(dir.path().join("node.env"), FREE_PORTS).unwrap();
         Self { name, dir }
     }
 
@@ -135,4 +142,101 @@ async fn only_a_valid_token_admits_a_machine_and_its_ticket_renews_itself() {
     assert_eq!(check.code, Some(0), "the stored ticket is the renewed one: {check:?}");
     let secret = |node: &Node| fs::read(node.data().join("mesh/cluster.secret")).unwrap();
     assert!(secret(&second) == secret(&first) && !second.data().join("mesh/cluster.key").exists());
+}
+
+/// A file with much that only its own machine has, and a service.
+fn file_of_first_node(dir: &Path, origin: &TestOrigin, router_port: u16) -> String {
+    let certificate = TestCa::new().issue(dir, "site", &["a.test"]);
+    let [data, token, volume] = ["data", "operator.token", "volume"].map(|name| dir.join(name));
+    fs::create_dir(&volume).unwrap();
+    format!(
+        "certificates = [{{ cert_file = {:?}, key_file = {:?} }}]
+        node = {{ data = {data:?}, admin = '192.0.2.11:9000', https = '127.0.0.1:0' }}
+        admin.tokens = [{{ name = 'operator', token_file = {token:?}, scopes = ['admin'] }}]
+        store.volumes = [{{ path = {volume:?}, own_disk = false }}]
+        services = [{{ name = 'site', hosts = ['*'], origins = ['{}'] }}]
+        [anycast]
+        prefixes = ['192.0.2.0/24']
+        [anycast.bgp]
+        asn = 64512
+        router_id = '192.0.2.11'
+        peers = [{{ address = '127.0.0.1', port = {router_port}, asn = 64500 }}]",
+        certificate.cert,
+        certificate.key,
+        origin.url(),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_takes_only_the_keys_of_the_mesh_and_joins_only_if_it_can_start() {
+    let origin = TestOrigin::start(|_| Reply::new(200)).await;
+    let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let taken_at = taken.local_addr().unwrap();
+    let first = Machine::new("a").start_after(&["cluster", "create"]).await;
+    until_caught_up(&first).await;
+    let token = cluster(&first, &["invite"]).await;
+    assert!(!first.data().join("new-cluster").exists(), "only the first start skips the wait for a mesh");
+    // A signer reads its file for each machine.
+    let theirs = file_of_first_node(first.dir(), &origin, taken_at.port());
+    fs::write(first.dir().join("starling.toml"), theirs).unwrap();
+
+    let dir = tempfile::tempdir().unwrap();
+    let [file, data, env] = ["starling.toml", "data", "node.env"].map(|name| dir.path().join(name));
+    let variables = format!("{FREE_PORTS}STARLING_NAME=edge-7\nSTARLING_DATA={}\n", data.display());
+    let place = ["--region=eu", "--pop=lon", "--mesh=127.0.0.1:0", "--config", file.to_str().unwrap()];
+    let join = [&["join", token.as_str()][..], &place[..]].concat();
+    let create = [&["cluster", "create"][..], &place[..]].concat();
+
+    fs::write(&env, format!("{variables}STARLING_HTTP={taken_at}\nSTARLING_HTTPS=127.0.0.1:0")).unwrap();
+    for command in [&create, &join] {
+        let refused = starling(command).await;
+        let holder = format!("(process {}) holds it", std::process::id());
+        assert!(refused.code == Some(1) && refused.stderr.contains(&holder), "{refused:?}");
+        assert!(!file.exists() && !data.join("mesh").exists() && !data.join("preflight").exists());
+    }
+
+    fs::write(&env, variables).unwrap();
+    let joined = starling(&join).await;
+    assert_eq!(joined.code, Some(0), "{joined:?}");
+    for key in ["admin.tokens", "anycast.bgp", "certificates", "node.admin", "store.volumes"] {
+        assert!(joined.stderr.contains(key), "{key} is not reported as left out: {joined:?}");
+    }
+    let toml = fs::read_to_string(&file).unwrap();
+    assert!(!toml.contains("192.0.2.") && !toml.contains(first.dir().to_str().unwrap()), "{toml}");
+    let second = Node::builder().name("edge-7").toml(toml).start_in(dir).await;
+    until_caught_up(&second).await;
+    second.get("/").await.expect_status(200);
+
+    for (owner, code) in [(&second, 0), (&first, 1)] {
+        fs::write(&env, format!("STARLING_HTTP={}\nSTARLING_ADMIN={}", owner.http(), owner.admin())).unwrap();
+        let check = starling(&["config", "check", "--host", file.to_str().unwrap()]).await;
+        assert_eq!(check.code, Some(code), "only the node's own ports count as free: {check:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_asks_again_until_the_mesh_answers() {
+    /// An attempt makes three handshakes, and then probes the port.
+    const CONNECTIONS_OF_ATTEMPT: usize = 4;
+    let first = Machine::new("a").start_after(&["cluster", "create"]).await;
+    until_caught_up(&first).await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let token = cluster(&first, &["invite", "--address", &proxy.local_addr().unwrap().to_string()]).await;
+    let forward = async {
+        for _ in 0..CONNECTIONS_OF_ATTEMPT {
+            proxy.accept().await.unwrap();
+        }
+        while let Ok((mut client, _)) = proxy.accept().await {
+            let mut node = TcpStream::connect(first.mesh()).await.unwrap();
+            let _ = copy_bidirectional(&mut client, &mut node).await;
+        }
+    };
+
+    let machine = Machine::new("b");
+    let command = ["join", token.as_str()];
+    let joined = tokio::select! {
+        joined = machine.run(&command) => joined,
+        () = forward => panic!("the proxy has failed"),
+    };
+    assert!(joined.code == Some(0) && joined.stderr.contains("waiting for the mesh"), "{joined:?}");
 }

@@ -1,13 +1,16 @@
 //! The values that come from the machine: the node's membership of a mesh, and sizes that are given as shares.
 
-use std::path::Path;
+use std::{
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::Path,
+};
 
-use nix::sys::statvfs::statvfs;
-use starling_base::{identity::NodeSettings, metrics};
+use nix::{errno::Errno, sys::statvfs::statvfs};
+use starling_base::{identity::NodeSettings, listen, metrics};
 use starling_proto::settings::{Content, Declared, Reader, Source, Value};
 
 use super::{
-    ConfigError, Place, Problem, Sources,
+    Config, ConfigError, Place, Problem, Sources,
     document::Document,
     overrides::{self, find, set},
     services::canonical,
@@ -68,6 +71,29 @@ pub(super) fn apply(root: &mut Value) -> Option<Problem> {
     None
 }
 
+/// A new member's file has `[::]:PORT` beside `:PORT`, which must also start on a machine without IPv6.
+pub(super) fn skip_missing_ipv6(config: &mut Config) {
+    let socket = listen::udp((Ipv6Addr::UNSPECIFIED, 0).into());
+    if socket.is_err_and(|error| error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32)) {
+        for listeners in [&mut config.front.http, &mut config.front.https] {
+            config.notes.extend(remove_ipv6_twins(listeners).iter().map(|address| {
+                format!("this machine has no IPv6, so the node skips {address}: turn IPv6 on, or remove that listener")
+            }));
+        }
+    }
+}
+
+/// Removes and returns each wildcard of IPv6 whose port also has the wildcard of IPv4.
+fn remove_ipv6_twins(listeners: &mut Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let (twins, others): (Vec<SocketAddr>, Vec<SocketAddr>) =
+        listeners.iter().copied().partition(|address| {
+            address.ip() == Ipv6Addr::UNSPECIFIED
+                && listeners.contains(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())))
+        });
+    *listeners = others;
+    twins
+}
+
 /// The package's example serves a local port for all hosts, which the mesh's listeners must not make public.
 fn remove_example(root: &mut Value) {
     let services = |root: &Value| find(root, "services").map(|all| all.items().to_vec()).unwrap_or_default();
@@ -112,5 +138,19 @@ impl Disk {
         let [all, free, unit]: [u64; 3] =
             [disk.blocks().into(), disk.blocks_available().into(), disk.fragment_size().into()];
         Some(Self { bytes: all.saturating_mul(unit), free_bytes: free.saturating_mul(unit) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_ipv6_a_listener_is_skipped_only_if_ipv4_serves_its_port() {
+        let all =
+            ["[::]:80", "0.0.0.0:80", "[::]:81", "[::1]:80"].map(|at| at.parse::<SocketAddr>().unwrap());
+        let mut listeners = all.to_vec();
+        assert_eq!(remove_ipv6_twins(&mut listeners), &all[..1]);
+        assert_eq!(listeners, &all[1..]);
     }
 }

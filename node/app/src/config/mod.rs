@@ -13,6 +13,7 @@
 //! | `flags` | the options of `starling node` |
 //! | `machine` | the values that come from the data directory and the size of the machine |
 //! | `shared` | the sections that the mesh sets for all nodes |
+//! | `scope` | whether a key belongs to the machine or to the mesh |
 //! | `shown` | the services of the file as the API shows them |
 //! | `outline` | the keys that are set, without their secrets |
 //! | `problem` | error messages |
@@ -29,6 +30,7 @@ mod overrides;
 mod part;
 mod problem;
 mod schema;
+pub(crate) mod scope;
 mod sections;
 mod services;
 pub(crate) mod shared;
@@ -194,6 +196,7 @@ fn read(mut document: Document<'_>, sources: &Sources) -> Result<Config, ConfigE
     shown::add(&mut config.services, written);
     config.secret_file = outline.file("mesh.secret_file");
     config.outline = outline;
+    machine::skip_missing_ipv6(&mut config);
     config.own_sections = own_sections;
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)

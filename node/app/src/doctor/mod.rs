@@ -2,10 +2,12 @@
 
 mod congestion;
 mod files;
+mod listeners;
 mod machine;
 mod origins;
 mod ports;
 mod problems;
+mod sockets;
 mod startup;
 
 use std::{
@@ -21,7 +23,12 @@ use starling_base::{clock::unix_ms, tasks::spawn_blocking};
 use starling_link::Link;
 use tokio::{sync::Semaphore, time::timeout};
 
-pub use self::{files::unreadable_files, machine::Needs, startup::obstacles};
+pub use self::{
+    files::unreadable_files,
+    listeners::unusable_addresses,
+    machine::Needs,
+    startup::{obstacles, preflight, preflight_files, unusable_paths},
+};
 use crate::{
     config::{self, Config, Sources},
     status::Reporter,

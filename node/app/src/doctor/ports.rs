@@ -18,6 +18,7 @@ use starling_proto::{
 use tokio::{net::UdpSocket, time::timeout};
 
 use super::CHECK_TIMEOUT;
+use crate::stall;
 
 /// In a larger mesh each node probes those whose ids follow its own, so that every node is probed as often.
 const PEERS_MAX: usize = 32;
@@ -63,7 +64,14 @@ async fn probe(link: &Link, view: &View, id: NodeId) -> Vec<Finding> {
             format!("the handshake with {name} at TCP {mesh} fails"),
             "check that this address leads to that node, and that both nodes have valid tickets of one cluster",
         ).because(why)),
-        Err(_) => findings.push(closed("TCP", mesh, "joining, buckets and fetches")),
+        Err(_) => {
+            if stall::connects(mesh).await {
+                let problem = format!("a connection to {name} at TCP {mesh} opens, and then stalls");
+                findings.push(Finding::failure("ports", problem, stall::REMEDY));
+            } else {
+                findings.push(closed("TCP", mesh, "joining, buckets and fetches"));
+            }
+        }
     }
     if !has_gossip {
         findings.push(closed("UDP", mesh, "gossip"));

@@ -1,15 +1,13 @@
-//! Looks for the reason why no node runs on this machine. It changes nothing.
+//! Looks for reasons why a node would not start on this machine. It changes nothing.
 
-use std::{
-    io::{self, ErrorKind},
-    net::{SocketAddr, TcpListener, UdpSocket},
-};
+use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
-use nix::unistd::{AccessFlags, access};
+use nix::unistd::{AccessFlags, eaccess, geteuid};
 use starling_admin::admin::Finding;
-use starling_base::{identity::KEY_FILE, output::causes};
+use starling_base::{access_log::Access, identity::KEY_FILE, output::causes};
+use starling_rocksdb::formats;
 
-use super::{Needs, of_note, unreadable_files};
+use super::{Needs, of_note, unreadable_files, unusable_addresses};
 use crate::config::{self, Config, Sources};
 
 /// Returns what would keep a node with these sources from starting or working well.
@@ -28,47 +26,61 @@ pub fn obstacles(sources: &Sources) -> Vec<Finding> {
     };
     let mut findings: Vec<_> = config.notes.iter().map(|note| of_note(note)).collect();
     findings.extend(unreadable_files(&config, sources.file.as_deref()));
-    findings.extend(Needs::of(&config).sizes(None));
-    findings.extend(of_listeners(&config));
-    findings.extend(of_data(&config));
+    findings.extend(preflight(&config));
     findings
 }
 
-fn of_listeners(config: &Config) -> Vec<Finding> {
-    let link = config.mesh.as_ref().map(|mesh| &mesh.link);
-    let tcp = config.front.http.iter().chain(&config.front.https).chain(&config.admin.listen);
-    let tcp = tcp.chain(link.map(|link| &link.listen)).map(|at| ("TCP", *at, TcpListener::bind(at).err()));
-    let udp = link.map(|link| ("UDP", link.listen, UdpSocket::bind(link.listen).err()));
-    let finding = |(protocol, address, error): (&str, SocketAddr, Option<io::Error>)| {
-        let error = error?;
-        let of_member = crate::join::Membership::of(&config.node.data).remedy_for(address);
-        let remedy = match error.kind() {
-            // The node's service has the right to use low ports, and this command may not.
-            ErrorKind::PermissionDenied => return None,
-            ErrorKind::AddrInUse => {
-                "stop the program that `ss -tulnp` names; if that is the node, check --admin"
-            }
-            _ => of_member.as_deref().unwrap_or("use an address of this machine, as `ip address` lists them"),
-        };
-        Some(Finding::failure(
-            "ports",
-            format!("a node cannot listen on {protocol} {address}: {error}"),
-            remedy,
-        ))
-    };
-    tcp.chain(udp).filter_map(finding).collect()
+/// Checks the machine for a configuration. A node would not start with a failure, and starts despite a warning.
+///
+/// The ports of a node that runs on the same data directory count as free. The function blocks.
+pub fn preflight(config: &Config) -> Vec<Finding> {
+    [preflight_files(config), unusable_addresses(config)].concat()
 }
 
-fn of_data(config: &Config) -> Option<Finding> {
-    let data = std::path::absolute(&config.node.data).ok()?;
-    if let Err(error) = access(data.ancestors().find(|path| path.exists())?, AccessFlags::W_OK) {
-        let problem = format!("this user cannot write to the data directory {}: {error}", data.display());
-        return Some(Finding::warning(
-            "configuration",
-            problem,
-            "give it to the node's user, or run this as that user",
-        ));
+/// The part of [`preflight`] that must run as the node's user. Loading the configuration has read the files that it names.
+pub fn preflight_files(config: &Config) -> Vec<Finding> {
+    let mut findings = unusable_paths(config);
+    findings.extend(of_identity(config));
+    // The node fits its cache into the memory and the disk that it has.
+    findings.extend(Needs::of(config).sizes(None).into_iter().map(|finding| finding.failing_if(false)));
+    findings
+}
+
+/// Checks the data directory and the access log.
+pub fn unusable_paths(config: &Config) -> Vec<Finding> {
+    let Ok(data) = std::path::absolute(&config.node.data) else { return Vec::new() };
+    let mut written = Vec::from_iter(data.ancestors().find(|path| path.exists()).map(Path::to_owned));
+    let log = &config.log.access;
+    if log.access != Access::Off
+        && let Some(file) = &log.file
+        // `/dev/stdout` is another file in each process.
+        && !file.starts_with("/dev")
+    {
+        written.push(if file.exists() { file.clone() } else { file.with_file_name(".") });
     }
+
+    // What another user cannot write says little about the node.
+    let is_other_user = fs::metadata(&data).is_ok_and(|data| data.uid() != geteuid().as_raw());
+    let mut findings = Vec::new();
+    for path in written {
+        if let Err(error) = eaccess(path.as_path(), AccessFlags::W_OK) {
+            let problem = format!("this user cannot write to {}: {}", path.display(), error.desc());
+            let remedy = "give it to the node's user, or run this as that user";
+            findings.push(Finding::failure("configuration", problem, remedy).failing_if(!is_other_user));
+        }
+    }
+    if let Err(error) = formats::check(&data) {
+        let finding =
+            Finding::failure("configuration", "the data directory is too new", "follow that message");
+        findings.push(finding.because(error));
+    }
+    findings
+}
+
+fn of_identity(config: &Config) -> Option<Finding> {
+    let data = std::path::absolute(&config.node.data).ok()?;
+    // Only the node's user can read its key.
+    eaccess(data.ancestors().find(|path| path.exists())?, AccessFlags::W_OK).ok()?;
     let key = data.join(KEY_FILE);
     // Loading the identity would create a missing key.
     if !key.exists() {

@@ -1,34 +1,21 @@
 //! The configuration file of a new member. Only a file that no operator has touched is replaced.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     path::Path,
 };
 
 use toml::{Table, Value};
 
+use crate::config::scope::SortedKeys;
+
 /// The file that the package installs. It serves a local port for all hosts, which a public node must not do.
 pub(crate) const PACKAGED: &str = include_str!("../../../packaging/node.toml");
 
-/// The keys that describe one machine, by table.
-const OWN_KEYS: [(&str, &[&str]); 2] = [
-    (
-        "node",
-        &[
-            "name",
-            "region",
-            "pop",
-            "data",
-            "mesh",
-            "peers",
-            "ticket",
-            "cluster_key",
-            "cluster_key_pub",
-            "public_addresses",
-        ],
-    ),
-    ("mesh", &["advertise", "link_quic", "secret_file"]),
-];
+const HEADING: &str = "\
+# This machine's node. Its name, place and keys are in mesh/ of the data directory. Services, ACME, DNS, alerts and
+# logs are set for all nodes at once, with `starling services set` and `starling settings set`.
+";
 
 const LISTENERS: [&str; 2] = ["http", "https"];
 
@@ -41,10 +28,7 @@ pub fn first(data: &Path, acme_email: Option<&str>) -> String {
     let acme =
         acme_email.map(|email| format!("\n[acme]\nemail = {}\n", Value::from(email))).unwrap_or_default();
     format!(
-        r#"# Every node of the mesh has this file, and `starling join` copies it to new ones. The node's name, place and keys
-# are in mesh/ of the data directory. Services, ACME, DNS, alerts and logs are set for all nodes at once, with
-# `starling services set` and `starling settings set`.
-
+        r#"{HEADING}
 [node]
 data = {}
 http = [":80", "[::]:80"]
@@ -58,27 +42,60 @@ disk_bytes_max = "50%"
     )
 }
 
-/// Another node's file for this machine. It keeps its comments if no key has to change.
+/// The file of a machine that joins: the defaults for a machine, and the mesh's keys from another node's file.
 pub fn adopted(text: &str, data: &Path) -> Result<String, toml::de::Error> {
-    let theirs: Table = text.parse()?;
-    let mut ours = theirs.clone();
-    for (table, keys) in OWN_KEYS {
-        if let Some(Value::Table(table)) = ours.get_mut(table) {
-            table.retain(|key, _| !keys.contains(&key));
+    let usual_text = first(data, None);
+    let usual: Table = usual_text.parse()?;
+    let mut ours = SortedKeys::of(text.parse()?).table;
+    for (path, value) in SortedKeys::of(usual.clone()).of_machine {
+        if let Some((table, key)) = path.split_once('.')
+            && let Value::Table(table) = ours.entry(table).or_insert(Table::new().into())
+        {
+            table.insert(key.to_owned(), value);
         }
     }
-    if let Value::Table(node) = ours.entry("node").or_insert(Table::new().into()) {
-        node.insert("data".to_owned(), data.display().to_string().into());
-        for key in LISTENERS {
-            let is_foreign = |one: &Value| parsed(one).is_some_and(super::address::is_lost);
-            let listeners = node.get_mut(key);
-            listeners
-                .filter(|all| is_foreign(all) || all.as_array().is_some_and(|all| all.iter().any(is_foreign)))
-                .into_iter()
-                .for_each(widen);
+    for key in LISTENERS {
+        if let Some(listeners) = ours.get_mut("node").and_then(|node| node.get_mut(key))
+            && has_foreign_address(listeners)
+        {
+            widen(listeners);
         }
     }
-    Ok(if ours == theirs { text.to_owned() } else { ours.to_string() })
+    Ok(if ours == usual { usual_text } else { format!("{HEADING}\n{ours}") })
+}
+
+/// Describes what another node's file sets, and this machine's file does not.
+pub fn omissions(theirs: &str, ours: &str) -> Result<Vec<String>, toml::de::Error> {
+    let mut theirs = SortedKeys::of(theirs.parse()?);
+    let ours = SortedKeys::of(ours.parse()?);
+    theirs.of_machine.retain(|path, _| !ours.of_machine.contains_key(path));
+    theirs.unusable.retain(|path, _| !ours.of_mesh.contains_key(path));
+    // The membership supplies these to a file that lacks them.
+    let inherited = ["node.http", "node.https", "acme"];
+    theirs
+        .of_mesh
+        .retain(|path, value| !inherited.contains(&path.as_str()) && ours.of_mesh.get(path) != Some(&*value));
+
+    let mut lines = Vec::new();
+    for (path, reason) in theirs.unusable {
+        lines.push(format!("the other node's `{path}` is left out, because {reason}"));
+    }
+    for (keys, what) in [
+        (theirs.of_machine, "these keys of the other node describe its machine, and are left out"),
+        (theirs.of_mesh, "all nodes should agree on these keys, but your file differs from the other node's"),
+    ] {
+        if !keys.is_empty() {
+            lines.push(format!("{what}: {}", Vec::from_iter(keys.into_keys()).join(", ")));
+        }
+    }
+    Ok(lines)
+}
+
+fn has_foreign_address(listeners: &Value) -> bool {
+    match listeners {
+        Value::Array(all) => all.iter().any(has_foreign_address),
+        one => parsed(one).is_some_and(|at| UdpSocket::bind((at.ip(), 0)).is_err()),
+    }
 }
 
 /// The listeners of another node's file that serve the public, as keys for any machine.

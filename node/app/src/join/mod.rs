@@ -40,7 +40,7 @@ mod tests;
 pub use self::{
     address::local_address,
     membership::{Fixed, KEY_FILE, Member, Membership, PUBLIC_FILE, SECRET_FILE},
-    protocol::{ClusterKey, Request, ask},
+    protocol::{ClusterKey, Request, Unanswered, ask},
 };
 pub(crate) use self::{
     server::serve,

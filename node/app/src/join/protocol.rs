@@ -23,6 +23,7 @@ use starling_state::invites::Invites;
 use tokio::time::timeout;
 
 use super::run::Run;
+use crate::stall;
 
 /// The time for the connection, with its repeated handshakes, and the signer's proof.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,6 +141,28 @@ pub struct Granted {
     pub local: IpAddr,
 }
 
+/// The error of [`ask`] when no member has refused, so that a later attempt may succeed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unanswered(String);
+
+/// The ways in which one member fails to answer.
+#[derive(Debug, thiserror::Error)]
+enum Silence {
+    #[error("cannot be reached")]
+    Unreachable,
+    #[error("does not answer: open that TCP port in the firewalls between the machines")]
+    NoHandshake,
+    #[error("takes the connection, which then stalls: {}", stall::REMEDY)]
+    Stalled,
+    #[error("closes the connection: it is starting, or does not hold the cluster key")]
+    NoProof,
+    #[error("did not answer in time; try again")]
+    Late,
+    #[error("gave no answer; try again")]
+    Closed,
+}
+
 /// Asks the members at these addresses in turn, and the signers that they name, until one grants the request. The error has the
 /// reason of each.
 pub async fn ask(
@@ -150,6 +173,7 @@ pub async fn ask(
 ) -> anyhow::Result<Granted> {
     let (mut reasons, mut queue) = (Vec::new(), addresses.to_vec());
     let mut next = 0;
+    let mut is_refused = false;
     while let Some(address) = queue.get(next).cloned() {
         next += 1;
         match ask_one(&address, cluster, keypair, request).await {
@@ -164,11 +188,24 @@ pub async fn ask(
                 signers.truncate(addresses.len() + SIGNERS_MAX - queue.len());
                 queue.splice(next..next, signers);
             }
-            Err(error) => reasons.push(format!("{address} {error:#}")),
+            Err(error) => {
+                is_refused |= !error.is::<Silence>();
+                reasons.push(format!("{address} {:#}", explain_stall(&address, error).await));
+            }
         }
     }
     ensure!(!reasons.is_empty(), "no live node holds the cluster key");
-    bail!(reasons.join("; "))
+    if is_refused {
+        bail!(reasons.join("; "));
+    }
+    Err(Unanswered(reasons.join("; ")).into())
+}
+
+/// Replaces an error that blames the port, if that is open.
+async fn explain_stall(address: &str, error: anyhow::Error) -> anyhow::Error {
+    let blames_port =
+        matches!(error.downcast_ref::<Silence>(), Some(Silence::Unreachable | Silence::NoHandshake));
+    if blames_port && stall::connects(address).await { Silence::Stalled.into() } else { error }
 }
 
 enum Answer {
@@ -238,12 +275,12 @@ pub(super) async fn open(
             io::ErrorKind::InvalidData => {
                 anyhow::Error::new(error).context("is not a node that takes invites")
             }
-            _ => anyhow::Error::new(error).context("cannot be reached"),
+            _ => anyhow::Error::new(error).context(Silence::Unreachable),
         })?;
-        let proof = proof.ok().context("admits no machines, because it does not hold the cluster key")?;
+        let proof = proof.ok().context(Silence::NoProof)?;
         anyhow::Ok((connection, proof))
     });
-    opened.await.ok().context("does not answer: open that TCP port in the firewalls between the machines")?
+    opened.await.ok().context(Silence::NoHandshake)?
 }
 
 pub(super) async fn exchange<T: DeserializeOwned>(
@@ -255,11 +292,7 @@ pub(super) async fn exchange<T: DeserializeOwned>(
         connection.send(&serde_json::to_vec(request)?).await?;
         connection.receive(ANSWER_BYTES_MAX).await
     });
-    let answer = answer
-        .await
-        .ok()
-        .context("did not answer in time; try again")?
-        .context("gave no answer; try again")?;
+    let answer = answer.await.ok().context(Silence::Late)?.context(Silence::Closed)?;
     let answer: Result<T, String> = serde_json::from_slice(&answer).context("gave an unreadable answer")?;
     answer.map_err(anyhow::Error::msg).context("refuses")
 }
@@ -269,6 +302,14 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_open_port_without_a_handshake_is_not_blamed_on_the_firewall() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let error = open(&address, &Keypair::generate_ed25519(), Duration::ZERO).await.map(drop).unwrap_err();
+        assert!(explain_stall(&address, error).await.to_string().contains("MTU"));
+    }
 
     #[tokio::test]
     async fn a_handshake_that_the_node_cuts_off_is_repeated() {

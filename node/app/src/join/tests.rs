@@ -61,7 +61,8 @@ fn an_adopted_file_loses_what_describes_the_other_machine() {
     let shared = config_file::first(data, None);
     assert_eq!(config_file::adopted(&shared, data).unwrap(), shared);
     let theirs = "[node]\nname = 'a'\ncluster_key = 'k'\nweight = 2\n[mesh]\nadvertise = '10.0.0.1'\ndead_after_ms = 9";
-    let ours = "node = { data = '/var/lib/starling', weight = 2 }\nmesh = { dead_after_ms = 9 }";
+    let ours = "node = { data = '/var/lib/starling' }\nmesh = { dead_after_ms = 9 }\n\
+                store = { memory_bytes_max = '25%', disk_bytes_max = '50%' }";
     assert_eq!(config_file::adopted(theirs, data).unwrap().parse::<toml::Table>(), ours.parse());
 }
 

@@ -8,6 +8,7 @@ use starling_service::rules::ALL_PRESETS;
 use crate::{
     ClientOptions, ConditionalOptions,
     access_logs::Layout,
+    check,
     cluster::{self, AdmitOptions, Expiry, InitOptions},
     import,
     input::Base,
@@ -356,5 +357,21 @@ impl From<RegionsOptions> for regions::RegionsOptions {
             RegionsCommand::Recover { region, client } => regions::RegionsCommand::Recover { region, client },
         });
         Self { command, client }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Check a node's file, a service or a part of either, and print a summary or every problem with its line
+    Check {
+        /// The file, or `-` for standard input
+        file: PathBuf,
+    },
+}
+
+impl From<ConfigCommand> for check::ConfigCommand {
+    fn from(command: ConfigCommand) -> Self {
+        let ConfigCommand::Check { file } = command;
+        Self::Check { file: Some(file), host: false }
     }
 }

@@ -24,6 +24,7 @@ fn a_released_command_becomes_what_its_line_means_today() {
         "starling rules test draft.toml access.log --base https://example.org",
         "starling rules set all.toml",
         "starling rules reset --json",
+        "starling config check node.toml",
         "starling restore mesh.backup",
         "starling cluster invite --uses 2 --address seed.example.org:7000",
         "starling import nginx nginx.conf",

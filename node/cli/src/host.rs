@@ -1,0 +1,157 @@
+//! This machine as the node's service sees it: its variables, its working directory and its user.
+
+use std::{
+    collections::BTreeMap,
+    ffi::{CString, OsString},
+    fs,
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+
+use anyhow::ensure;
+use clap::{Args, FromArgMatches};
+use nix::unistd::{Gid, Uid, User, getegid, geteuid, getgrouplist, getgroups, setegid, seteuid, setgroups};
+use starling_admin::admin::{Finding, Severity};
+use starling_app::{
+    config::{self, PACKAGED_FILE, Sources, flags::NodeOptions},
+    doctor,
+};
+use starling_base::{output::complain, text};
+
+/// The `WorkingDirectory` of the package's unit, which systemd gives to the unit's user.
+const SERVICE_DIR: &str = "/var/lib/starling";
+
+/// Whether systemd starts the node that has this file.
+pub(super) fn is_service(file: &Path) -> bool {
+    file == Path::new(PACKAGED_FILE) && Path::new("/run/systemd/system").exists()
+}
+
+/// Makes the relative paths of the package's file mean what they mean to the service.
+pub(super) fn enter_directory(file: &Path) {
+    if is_service(file) {
+        // A user who may not enter it cannot read the files there either.
+        let _ = std::env::set_current_dir(SERVICE_DIR);
+    }
+}
+
+/// The sources of the node that starts with this file, which include `node.env` beside it.
+pub(super) fn sources(file: &Path) -> Sources {
+    // The service does not get the variables of an operator's shell. A command of the unit itself has the right ones.
+    let is_service_user = fs::metadata(SERVICE_DIR).is_ok_and(|dir| dir.uid() == geteuid().as_raw());
+    let mut environment = BTreeMap::new();
+    if !is_service(file) || is_service_user {
+        environment = Sources::default().with_environment().environment;
+    }
+    environment.extend(variables(&text::read(&file.with_file_name("node.env")).unwrap_or_default()));
+
+    // Some flags have variables of their own, which the parser would take from this process.
+    let node = NodeOptions::augment_args(clap::Command::new("starling node").args_override_self(true));
+    let mut arguments = vec![OsString::new()];
+    for flag in node.get_arguments() {
+        let value = flag.get_env().and_then(|name| environment.get(name.to_str()?));
+        if let (Some(long), Some(value)) = (flag.get_long(), value) {
+            arguments.push(format!("--{long}={value}").into());
+        }
+    }
+    let matches = node.mut_args(|flag| flag.env(None::<&'static str>)).get_matches_from(arguments);
+    let options = NodeOptions::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    Sources { file: Some(file.to_owned()), flags: options.keys.flags(), environment, origins: options.origin }
+}
+
+/// The `STARLING_*` variables of an `EnvironmentFile`. See systemd.exec(5).
+fn variables(text: &str) -> BTreeMap<String, String> {
+    let mut variables = BTreeMap::new();
+    for line in text.replace("\\\n", "").lines().map(str::trim) {
+        if line.starts_with("STARLING_")
+            && let Some((name, value)) = line.split_once('=')
+        {
+            variables.insert(name.trim().to_owned(), unquoted(value.trim()));
+        }
+    }
+    variables
+}
+
+fn unquoted(value: &str) -> String {
+    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+    match within('"') {
+        Some(inner) => inner.replace("\\\"", "\"").replace("\\\\", "\\"),
+        None => within('\'').unwrap_or(value).to_owned(),
+    }
+}
+
+/// Makes root do work as the owner of a directory. The node can then read the new files, and could not have misled root by a link.
+pub(super) fn as_owner<T>(dir: &Path, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let user = geteuid();
+    let Ok(dir) = fs::metadata(dir) else { return work() };
+    let owner = Uid::from_raw(dir.uid());
+    if !user.is_root() || owner.is_root() {
+        return work();
+    }
+
+    let group = getegid();
+    let groups = getgroups()?;
+    setgroups(&groups_of(owner).unwrap_or_default())?;
+    setegid(Gid::from_raw(dir.gid()))?;
+    seteuid(owner)?;
+    let done = work();
+    seteuid(user)?;
+    setegid(group)?;
+    setgroups(&groups)?;
+    done
+}
+
+fn groups_of(user: Uid) -> Option<Vec<Gid>> {
+    let user = User::from_uid(user).ok()??;
+    getgrouplist(&CString::new(user.name).ok()?, user.gid).ok()
+}
+
+/// Fails with the reasons why a node with this file would not start here, and prints the warnings.
+pub(super) fn preflight(file: &Path) -> anyhow::Result<()> {
+    enter_directory(file);
+    let sources = sources(file);
+    let read = || {
+        let config = config::load(&sources)?;
+        let findings = doctor::preflight_files(&config);
+        anyhow::Ok((config, findings))
+    };
+    let (config, mut findings) =
+        if is_service(file) { as_owner(Path::new(SERVICE_DIR), read)? } else { read()? };
+    // Only root can name the program that holds a port.
+    findings.extend(doctor::unusable_addresses(&config));
+    for note in &config.notes {
+        complain(format_args!("starling: note: {note}"));
+    }
+    ensure_no_failure(findings)
+}
+
+/// Prints the warnings, and makes an error of the failures.
+pub(super) fn ensure_no_failure(findings: Vec<Finding>) -> anyhow::Result<()> {
+    let mut failures = Vec::new();
+    for Finding { severity, problem, detail, remedy, .. } in findings {
+        let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
+        let line = format!("{problem}{detail}: {remedy}");
+        match severity {
+            Severity::Failure => failures.push(line),
+            Severity::Warning => complain(format_args!("starling: note: {line}")),
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_may_be_quoted_continued_and_repeated() {
+        for (text, value) in [
+            ("STARLING_A=1\n STARLING_A = 2 \n#STARLING_A=3\nOTHER=4", "2"),
+            ("STARLING_A='\"a\"'", "\"a\""),
+            (r#"STARLING_A="[\":80\"]""#, r#"[":80"]"#),
+            ("STARLING_A=a,\\\nb", "a,b"),
+        ] {
+            assert_eq!(Vec::from_iter(variables(text).into_values()), [value], "{text}");
+        }
+    }
+}
