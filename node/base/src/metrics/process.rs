@@ -124,7 +124,9 @@ fn group_limit(root: &Path, groups: &str) -> Option<u64> {
         let around = Path::new(own.unwrap_or_default().1).ancestors();
         around.filter_map(|group| read(group)?.trim().parse::<u64>().ok()).min()
     };
-    of_version("", "memory.max").into_iter().chain(of_version("memory", "memory.limit_in_bytes")).min()
+    // Above `memory.high` the kernel does not kill a process, but throttles it until it is of no use.
+    let files = [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")];
+    files.into_iter().filter_map(|(controller, file)| of_version(controller, file)).min()
 }
 
 #[cfg(test)]
@@ -163,6 +165,10 @@ mod tests {
         set("system/starling", "max\n").unwrap();
         assert_eq!(group_limit(root.path(), "0::/system/starling"), Some(4096));
         assert_eq!(group_limit(root.path(), "0::/"), None);
+        for (high, limit) in [("max\n", 4096), ("8192\n", 4096), ("3072\n", 3072)] {
+            fs::write(root.path().join("system/starling/memory.high"), high).unwrap();
+            assert_eq!(group_limit(root.path(), "0::/system/starling"), Some(limit));
+        }
         // With cgroups v1, a container sees its own group at the top, but under the host's name.
         fs::create_dir(root.path().join("memory")).unwrap();
         fs::write(root.path().join("memory/memory.limit_in_bytes"), "2048\n").unwrap();
