@@ -13,6 +13,7 @@
 mod label;
 mod ledger;
 mod member;
+mod mounts;
 mod outdated;
 mod slot;
 mod status;

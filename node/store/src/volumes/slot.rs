@@ -5,7 +5,6 @@
 
 use std::{
     fs, io,
-    os::unix::fs::MetadataExt,
     path::Path,
     sync::{
         Arc,
@@ -23,6 +22,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     Disks, Member, OPEN_TIMEOUT, Volume,
     label::{Label, LabelFile},
+    mounts::share_file_system,
     status::{Meters, State},
     volume::Files,
 };
@@ -213,11 +213,15 @@ impl Slot {
     }
 
     fn check_mount(&self, data: &Path) -> Result<(), Closed> {
-        let device = self.settings.path.metadata()?.dev();
-        let shares_with = |other: &Path| other.metadata().is_ok_and(|other| other.dev() == device);
+        // A path that is absent or unreadable has that as its cause.
+        self.settings.path.metadata()?;
+        if !self.settings.own_disk {
+            return Ok(());
+        }
+        let shares_with = |other: &Path| share_file_system(&self.settings.path, other);
         let is_mount_point = !shares_with(&self.settings.path.join(".."));
         let is_unmounted = self.was_mount_point.fetch_or(is_mount_point, SeqCst) && !is_mount_point;
-        if self.settings.own_disk && (is_unmounted || shares_with(Path::new("/")) || shares_with(data)) {
+        if is_unmounted || shares_with(Path::new("/")) || shares_with(data) {
             return Err(Closed::new(State::Missing, "no disk of its own is mounted there"));
         }
         Ok(())
