@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use ipnet::IpNet;
 use parking_lot::{Mutex, RwLock};
 use starling_proto::{
     places,
@@ -19,11 +20,13 @@ use super::{
     Family, Names,
     journal::{Journal, Page},
     learned::Learned,
-    steer::hash_of,
+    steer::{block, hash_of},
 };
 
 /// A node samples for this long after a name server has read its summaries.
 const WANTED_MS: u64 = 600_000;
+/// The search of a subnet passes so many ranges without a location. A single address of a /24 lies behind at most eight.
+const GAPS_MAX: usize = 32;
 
 /// Returns the latitude and longitude of an address, and the prefix length for which that result holds.
 pub type Locator = Box<dyn Fn(IpAddr) -> (Option<(f64, f64)>, u8) + Send + Sync>;
@@ -51,6 +54,28 @@ impl Clients {
     pub(super) fn locate(&self, address: IpAddr) -> (Option<(f64, f64)>, u8) {
         self.locator.get().map_or((None, 0), |locate| locate(address))
     }
+
+    /// The first location within a subnet, and the prefix length for which that result holds.
+    pub(super) fn locate_subnet(&self, subnet: IpNet) -> (Option<(f64, f64)>, u8) {
+        let mut address = subnet.network();
+        let mut scope = 0;
+        for _ in 0..GAPS_MAX {
+            let (location, bits) = self.locate(address);
+            scope = bits.max(scope);
+            match address_after(block(address, bits)) {
+                Some(next) if location.is_none() && subnet.contains(&next) => address = next,
+                _ => return (location, scope),
+            }
+        }
+        (None, scope)
+    }
+}
+
+fn address_after(range: IpNet) -> Option<IpAddr> {
+    Some(match range.broadcast() {
+        IpAddr::V4(last) => IpAddr::V4(last.to_bits().checked_add(1)?.into()),
+        IpAddr::V6(last) => IpAddr::V6(last.to_bits().checked_add(1)?.into()),
+    })
 }
 
 impl Names {

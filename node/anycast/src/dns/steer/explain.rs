@@ -73,7 +73,7 @@ impl Table {
         let decision = family.map(|family| self.decide(client, family, clients, Purpose::Explanation));
         let order: Vec<_> =
             decision.iter().flat_map(|decision| &decision.order).map(|ranked| ranked.1).collect();
-        let (location, learned) = (clients.locate(address).0, clients.learned.read());
+        let (location, learned) = (clients.locate_subnet(client.block).0, clients.learned.read());
         let candidate = |index: usize| {
             let entry = &self.pops[index];
             let path = learned.find(client.block).0.and_then(|network| network.path(entry.hash));

@@ -74,7 +74,7 @@ impl Table {
                 };
             }
         }
-        let (location, location_bits) = match (clients.locate(address), client.resolver) {
+        let (location, location_bits) = match (clients.locate_subnet(client.block), client.resolver) {
             ((None, _), Some(resolver)) if homes.is_empty() => (clients.locate(resolver).0, u8::MAX),
             (found, _) => found,
         };

@@ -70,6 +70,28 @@ fn network(number: u8) -> IpAddr {
 }
 
 #[test]
+fn any_record_within_a_subnet_locates_it_and_no_other_subnet() {
+    let v4 = |subnet: u8, host: u8| IpAddr::from([10, 1, subnet, host]);
+    let v6 =
+        |subnet: u8, host: u8| IpAddr::from([0xfd00, 0, 0, u16::from_be_bytes([subnet, host]), 0, 0, 0, 0]);
+    let mut world = World::new(|_| ());
+    for host in 0..=u8::MAX {
+        for (known, before, bits) in [(v4(3, host), v4(2, 0), 32), (v6(3, host), v6(2, 0), 64)] {
+            // As in an MMDB file, a gap is the widest range that lacks the record.
+            let locate =
+                move |address: IpAddr| match (0..=bits).find(|&gap| !block(address, gap).contains(&known)) {
+                    Some(gap) => (None, gap),
+                    None => (Some((51.0, 0.0)), bits),
+                };
+            world.clients = Clients::default();
+            world.clients.locator.get_or_init(|| Box::new(locate));
+            assert_eq!(world.choose(known), (0, Cause::Distance, bits - 8), "{known}");
+            assert_ne!(world.choose(before).1, Cause::Distance, "{known}");
+        }
+    }
+}
+
+#[test]
 fn prefixes_come_before_round_trips_and_those_before_distance() {
     let mut world = World::new(|_| ());
     assert_eq!(world.choose(LOCATED), (0, Cause::Distance, 16));
