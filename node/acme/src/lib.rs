@@ -9,6 +9,7 @@ mod dns;
 mod exchange;
 mod handshakes;
 mod issuer;
+mod limits;
 mod metrics;
 mod orderer;
 pub mod plan;

@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::join3;
 use instant_acme::{Account, CertificateIdentifier, Error};
-use starling_base::text::without_error_numbers;
+use starling_base::{access_log::timestamp, text::without_error_numbers};
 use starling_front::Certificates;
 use starling_proto::{HostPattern, UnixMs};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
@@ -21,6 +21,7 @@ use super::{
     authority::{AcmeClient, Failure, FailureKind},
     dns::Publisher,
     issuer::Issuer,
+    limits::SharedLimit,
     plan,
     records::{ACCOUNT, StoredRecord},
 };
@@ -33,6 +34,8 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The check interval until a peer has replied.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Bounds on a `Retry-After`. No limit of Let's Encrypt has a period of over a week.
+const RETRY_AFTER: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(7 * 86_400);
 /// The anti-entropy interval when no certificate is missing.
 const COMPARE_EVERY: Duration = Duration::from_secs(15);
 /// Bounds on the CA's polling interval for renewal info (RFC 9773 section 4.3.2).
@@ -353,7 +356,7 @@ impl Acme {
     fn end(&self, name: &str, failure: Option<Failure>) {
         let now = self.0.clock.wall_ms();
         let mut state = self.0.state.lock();
-        let State { names, budget, .. } = &mut *state;
+        let State { names, records, budget, .. } = &mut *state;
         let Some(about) = names.get_mut(name) else { return };
         about.is_busy = false;
         let Some(Failure { why, kind }) = failure else { return };
@@ -365,9 +368,7 @@ impl Acme {
             _ => (why, None),
         };
         let challenges = self.issuer().map_or(0, |issuer| issuer.challenges(name).len());
-        if is_limited {
-            budget.exhaust(now);
-        } else {
+        if !is_limited {
             about.invalid += usize::from(kind.is_of_challenge());
             // The first round of challenges counts as one failure.
             let is_counted = kind.is_of_challenge() && (2..=challenges).contains(&about.invalid);
@@ -379,7 +380,7 @@ impl Acme {
                 Duration::ZERO
             }
             _ if kind.is_of_challenge() && about.invalid < challenges => Duration::ZERO,
-            FailureKind::Limited(Some(retry_after)) => retry_after,
+            FailureKind::Limited(Some(retry_after)) => retry_after.clamp(RETRY_AFTER.start, RETRY_AFTER.end),
             _ => {
                 let is_long = matches!(kind, FailureKind::Limited(_) | FailureKind::DueAtOnce);
                 plan::pause(about.failures, is_long, plan::point_of(name, now))
@@ -398,9 +399,24 @@ impl Acme {
         }
         let awaits_visitor = kind.is_of_challenge()
             && self.issuer().is_some_and(|issuer| !issuer.challenges_by_address(name).is_empty());
-        let why = without_error_numbers(&why);
-        about.problem = Some(Problem { at_ms: now, why, wait, awaits_visitor, handshake_orders });
+        let until = about.rests_until;
+        let mut why = without_error_numbers(&why);
+        if is_limited {
+            why = format!("{why}; the next order waits until {}", timestamp(until));
+        }
+        about.problem =
+            Some(Problem { at_ms: now, why: why.clone(), wait, awaits_visitor, handshake_orders });
         self.0.counters.failed.increment();
+
+        if is_limited && let Some(limit) = SharedLimit::named_in(&why) {
+            // The names come back together, and their refusals would use up the orders of all others.
+            budget.refund();
+            for (other, about) in names {
+                if limit.concerns(other) && self.current(records, other).is_none() {
+                    about.hold_back(until, &why, now);
+                }
+            }
+        }
     }
 }
 

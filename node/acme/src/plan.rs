@@ -43,7 +43,12 @@ impl Budget {
         has_room
     }
 
-    /// The CA has refused an order for a limit, so it counts otherwise.
+    /// Returns an order that the CA has not counted.
+    pub(super) fn refund(&mut self) {
+        self.empty_at = self.empty_at.saturating_sub(self.order_ms);
+    }
+
+    /// Drops all orders that were saved.
     pub fn exhaust(&mut self, now: UnixMs) {
         self.empty_at = now;
     }

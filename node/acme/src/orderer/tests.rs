@@ -84,16 +84,43 @@ async fn the_second_region_renews_ten_minutes_after_the_window_of_the_authority(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rate_limit_paces_all_names_and_its_own_rests_as_long_as_asked() {
-    let (acme, _data) = node(0).await;
-    acme.expect(&(10..50).map(|number| format!("{number}.example.org")).collect());
-    assert_eq!(acme.begin_due(1), ["10.example.org"]);
-    let kind = FailureKind::Limited(Some(Duration::from_secs(100)));
-    acme.end("10.example.org", Some(Failure { why: "too many new orders".to_owned(), kind }));
-    assert_eq!(acme.begin_due(ORDERS_MAX), [""; 0]);
-    for next in ["11.example.org", "12.example.org", "10.example.org"] {
-        advance(Duration::from_secs(36)).await;
-        assert_eq!(acme.begin_due(ORDERS_MAX), [next]);
+async fn a_rate_limit_holds_back_only_the_names_that_it_concerns_and_as_long_as_asked() {
+    let names = ["a.example.org", "b.example.org", "c.other-example.org", NAME];
+    for (why, held) in [
+        (r#"too many failed authorizations (5) for "a.example.org" in the last 1h0m0s"#, 1),
+        (
+            "too many certificates (5) already issued for this exact set of identifiers in the last 168h0m0s",
+            1,
+        ),
+        ("too many requests", 1),
+        (r#"too many certificates (50) already issued for "example.org" in the last 168h0m0s"#, 2),
+        ("too many new orders (300) from this account in the last 3h0m0s", 3),
+        ("too many new registrations (10) from this IP address in the last 3h0m0s", 3),
+    ] {
+        // Each name has failed once, and the last one is a renewal.
+        let (acme, _data) = node(0).await;
+        acme.expect(&BTreeSet::from(names.map(str::to_owned)));
+        advance(70 * DAY).await;
+        assert_eq!(acme.begin_due(ORDERS_MAX), names);
+        for name in names {
+            acme.end(name, Some(Failure { why: "refused".to_owned(), kind: FailureKind::Other }));
+        }
+        advance(2 * MINUTE).await;
+
+        assert_eq!(acme.begin_due(1), names[..1]);
+        let kind = FailureKind::Limited(Some(10 * MINUTE));
+        acme.end(names[0], Some(Failure { why: why.to_owned(), kind }));
+        let until = timestamp(acme.0.state.lock().names[names[0]].rests_until);
+        assert_eq!(
+            acme.diagnosis().iter().filter(|problem| problem.text.contains(&until)).count(),
+            held,
+            "{why}"
+        );
+        assert_eq!(acme.begin_due(ORDERS_MAX), names[held..], "{why}");
+        advance(9 * MINUTE).await;
+        assert!(acme.begin_due(ORDERS_MAX).is_empty(), "{why}");
+        advance(MINUTE).await;
+        assert_eq!(acme.begin_due(ORDERS_MAX), names[..held], "{why}");
     }
 }
 
