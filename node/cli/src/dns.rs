@@ -28,7 +28,7 @@ enum DnsCommand {
     Enable {
         /// The zone, such as cdn.example.org. All its names lead to the PoPs
         zone: String,
-        /// Place clients by this MMDB file, which each node downloads or has in one of `node.shared_dirs`
+        /// Place clients by this MMDB file, which the mesh downloads or each node has in one of `node.shared_dirs`
         #[arg(long, value_name = "URL|PATH")]
         geoip: Option<String>,
         /// Listen on this port instead of 53

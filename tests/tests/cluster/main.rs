@@ -3,6 +3,7 @@
 mod changes;
 mod checks;
 mod functions;
+mod geoip;
 mod inspection;
 mod joining;
 mod mesh;

@@ -304,6 +304,8 @@ async fn dns_names_a_new_node_only_once_it_has_its_places() {
 
     origin
         .answer(move |request| if request.path() == "/geo" { reply().head_waits_at(&held) } else { reply() });
+    // Without its mark the first node offers no copy, so the new one has to download.
+    fs::remove_file(mesh.node("lon-1").data().join("geo/0.source")).unwrap();
     mesh.join("ams-1", "eu", "ams", "lon-1").await;
     let new = mesh.http_address("ams-1").ip().to_string();
     answers(server, "ns-ams-1.cdn.test", &[&new]).await;

@@ -16,6 +16,7 @@ use starling_proto::{
     NodeId,
     wire::{Call, Refusal, Reply},
 };
+use starling_state::lists::GeoFiles;
 use starling_telemetry::Telemetry;
 use tokio::{sync::Semaphore, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -35,6 +36,7 @@ pub struct Calls {
     telemetry: Telemetry,
     analytics: Analytics,
     admin: AdminState,
+    geo_files: GeoFiles,
     operator_permits: Semaphore,
     /// Ends the calls for analytics and the admin API, which stop before the link does.
     stop_operator: CancellationToken,
@@ -58,6 +60,7 @@ impl Calls {
             telemetry: core.telemetry.clone(),
             analytics: analytics.clone(),
             admin: admin.clone(),
+            geo_files: core.geo_files.clone(),
             operator_permits: Semaphore::new(OPERATOR_CALLS_MAX),
             stop_operator: core.stop.child_token(),
         }
@@ -106,6 +109,10 @@ impl Calls {
             Call::Analytics(request) => {
                 let answer = self.for_operator(Box::pin(self.analytics.answer(from, &request))).await;
                 answer.map_or_else(Reply::Refused, |bytes| Reply::Analytics(bytes.into()))
+            }
+            Call::Admin(request) if GeoFiles::handles(&request) => {
+                let answer = self.for_operator(self.geo_files.answer(&request)).await;
+                answer.map_or_else(Reply::Refused, |bytes| Reply::Admin(bytes.into()))
             }
             Call::Admin(request) => {
                 let answer = self.for_operator(Box::pin(self.admin.answer(from, &request))).await;

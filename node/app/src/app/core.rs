@@ -25,14 +25,14 @@ use starling_cluster::{
 use starling_edge::{Edge, EdgeParts, MeshParts};
 use starling_forward::{self as forward, Forwarder};
 use starling_functions::{self as functions, Functions};
-use starling_link::{Incoming, Link};
+use starling_link::{Incoming, Link, rpc::Nodes};
 use starling_prefetch::{self as prefetch, Prefetcher};
 use starling_proto::{members::View, purge::Region, roster::Public, traffic::PopName};
 use starling_relay::{self as relay, Relays};
 use starling_service::service::Services;
 use starling_state::{
     audit::Audit,
-    lists::Lists,
+    lists::{GeoFiles, Lists},
     services::{Reconciler, ServiceViews, limits},
 };
 use starling_store::Store;
@@ -77,6 +77,7 @@ pub struct Core {
     pub prefetcher: Prefetcher,
     pub relays: Option<Relays>,
     pub lists: Lists,
+    pub(crate) geo_files: GeoFiles,
     pub functions: Functions,
     /// An operator's drain and the shutdown both set this.
     pub draining: watch::Sender<bool>,
@@ -218,6 +219,11 @@ impl Core {
         let audit = Audit::new(node.name.clone(), node.data.join("audit"));
         edge.observe_purges(audit.observe_purges(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
+        let nodes = mesh.as_ref().map(|mesh| {
+            let view = mesh.gossip.view();
+            Nodes { view: Arc::new(move || Arc::clone(&view.borrow())), link: Some(mesh.link.clone()) }
+        });
+        let geo_files = GeoFiles::new(node.data.clone(), nodes, trust.clone());
         let sets = edge.current_services().firewalls().map(|(_, waf)| waf.rules.clone()).collect();
         edge.firewall().require(sets, records.watch()).await;
         edge.firewall().catch_up(&records).await;
@@ -258,6 +264,7 @@ impl Core {
             prefetcher,
             relays,
             lists,
+            geo_files,
             functions,
             draining,
             ending,

@@ -33,7 +33,7 @@ use starling_proto::{
 };
 use starling_state::{
     audit::Author,
-    lists::{GeoSource, Lists},
+    lists::{GeoFiles, GeoSource, Lists},
     services::history::Cause,
     settings::{self, Departure, DepartureState},
 };
@@ -140,7 +140,7 @@ impl Settings {
         core.records.register(&this.0.follower);
         this.refresh(None).await;
         core.tasks.keep_until("settings", &core.stop, this.clone().follow());
-        core.tasks.keep_until("GeoIP downloads", &core.stop, this.clone().download(config.node.data.clone()));
+        core.tasks.keep_until("GeoIP downloads", &core.stop, this.clone().download(core.geo_files.clone()));
         let is_founder = config.mesh.as_ref().is_some_and(|mesh| mesh.cluster_key.is_some());
         if let Some(text) = first_acme.filter(|_| is_founder) {
             core.tasks.start_until(&core.stop, this.clone().record_first_acme(text, core.trust.clone()));
@@ -283,17 +283,17 @@ impl Settings {
         Ok(())
     }
 
-    async fn download(self, data: std::path::PathBuf) {
+    async fn download(self, files: GeoFiles) {
         let mut sources = self.0.geo_source.subscribe();
         loop {
             let source = sources.borrow_and_update().clone();
-            source.remove_others(&data);
+            files.reset(&source);
             let rounds = async {
                 let mut backoff = Backoff::new(RETRY, DOWNLOAD_PAUSE_MAX).with_factor(4);
                 loop {
                     let mut errors = Vec::new();
                     for (index, url) in source.urls.iter().enumerate() {
-                        match source.download(index, &data).await {
+                        match files.renew(&source, index).await {
                             Ok(true) => self.refresh(Some(Part::Geo)).await,
                             Ok(false) => {}
                             Err(why) => errors

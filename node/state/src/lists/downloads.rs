@@ -1,36 +1,59 @@
 //! Copies of the MMDB files at `geo.urls`, in `geo/` of the data directory.
 //!
-//! A copy is named by its place in the list, so the former one serves until a new URL has delivered.
+//! A copy is named by its place in the list, so the former one serves until a new URL has delivered. A mark beside it
+//! has the hash of its URL. Its time of modification is that of the download, whichever node made that.
 
 use std::{
     fs::{self, File},
     io::{self, BufRead, BufReader, Read},
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use flate2::bufread::MultiGzDecoder;
-use starling_base::tasks::spawn_blocking;
-use starling_proto::settings::Section;
+use http::StatusCode;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use starling_base::{access_log::timestamp, clock::unix_ms, tasks::spawn_blocking};
+use starling_proto::{UnixMs, settings::Section};
 use starling_rules::geo::Geo;
 
 use super::{
-    fetch::{REFRESH_MS_MIN, check_url, fetch},
+    fetch::{FetchError, REFRESH_MS_MIN, check_url, fetch, split_credentials},
     settings::{GeoSettings, Opened, modified},
 };
 
-const URLS_MAX: usize = 4;
+pub(super) const URLS_MAX: usize = 4;
 /// The limit on a download, and on its unpacked content.
-const BYTES_MAX: usize = 512 << 20;
+pub(super) const BYTES_MAX: usize = 512 << 20;
 const TIMEOUT: Duration = Duration::from_secs(600);
 const TAR_BLOCK: usize = 512;
+const MONTH: &str = "{yyyy-mm}";
+const DAY_MS: u64 = 86_400_000;
+
+/// It is held while a copy and its mark are replaced or opened, so that they belong together.
+static MARKS: Mutex<()> = Mutex::new(());
+
+/// What tells the downloads of one URL apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Edition {
+    pub downloaded_ms: UnixMs,
+    pub bytes: u64,
+}
+
+impl Edition {
+    /// The clock of the node that downloaded may be ahead.
+    pub fn is_fresh(self, refresh_ms: u64, now: UnixMs) -> bool {
+        now.abs_diff(self.downloaded_ms) < refresh_ms
+    }
+}
 
 starling_proto::settings! {
     /// The keys of `[geo]` that name downloads.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct GeoSource {
-        /// Each node downloads up to four MMDB files from these URLs, as `.mmdb`, `.mmdb.gz` or `.tar.gz`.
-        urls as "geo.urls": Vec<String> = text().try_map(|url| check_url(&url).map(|_| url)).list(),
+        /// One node [downloads](settings.md#geoip-files) up to four MMDB files for the mesh, as `.mmdb`, `.mmdb.gz` or `.tar.gz`.
+        urls as "geo.urls": Vec<String> = text().try_map(|url| check_source(&url).map(|()| url)).list(),
         /// It does so at this interval.
         refresh_ms as "geo.refresh_ms": u64 = millis(REFRESH_MS_MIN..).default("7d"),
     }
@@ -48,31 +71,15 @@ impl GeoSource {
         Ok(())
     }
 
-    /// Renews the copy of one URL if it is due, and returns whether it was. An error leaves the former copy.
+    /// Renews the copy of one URL if it is due, without other nodes, and returns whether it was. An error leaves the former copy.
     #[starling_base::boxed]
     pub async fn download(&self, index: usize, data: &Path) -> Result<bool, String> {
         let url = &self.urls[index];
         let file = copy(data, index);
-        let mark = file.with_extension("source");
-        let hash = blake3::hash(url.as_bytes()).to_string();
-        let age = fs::metadata(&file).ok().and_then(|file| file.modified().ok()?.elapsed().ok());
-        if age.is_some_and(|age| age < Duration::from_millis(self.refresh_ms))
-            && fs::read_to_string(&mark).is_ok_and(|known| known == hash)
-        {
+        if open(&file, &mark_of(url)).is_some_and(|(_, own)| own.is_fresh(self.refresh_ms, unix_ms())) {
             return Ok(false);
         }
-        let body =
-            tokio::time::timeout(TIMEOUT, fetch(url, BYTES_MAX)).await.map_err(|_| "it takes too long")??;
-        let stored = spawn_blocking(move || {
-            // A cancelled download may still be writing.
-            static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-            let _turn = TURN.lock();
-            let new = file.with_extension("new");
-            let stored =
-                store(body, &new).and_then(|()| fs::rename(&new, &file)).and_then(|()| fs::write(mark, hash));
-            stored.inspect_err(|_| drop(fs::remove_file(new)))
-        });
-        stored.await.map_err(|error| error.to_string())?.map(|()| true).map_err(|error| error.to_string())
+        download(url, file).await.map(|()| true).map_err(|error| error.to_string())
     }
 
     /// Removes the copies of URLs that are no longer listed.
@@ -88,11 +95,79 @@ impl GeoSource {
     }
 }
 
-fn copy(data: &Path, index: usize) -> PathBuf {
+fn check_source(url: &str) -> Result<(), String> {
+    check_url(&split_credentials(&in_month(url, 0)).0).map(drop)
+}
+
+fn in_month(url: &str, at: UnixMs) -> String {
+    url.replace(MONTH, &timestamp(at)[.."1970-01".len()])
+}
+
+fn in_previous_month(url: &str, now: UnixMs) -> Option<String> {
+    let current = in_month(url, now);
+    (1..=31).map(|days| in_month(url, now.saturating_sub(days * DAY_MS))).find(|earlier| *earlier != current)
+}
+
+pub(super) fn copy(data: &Path, index: usize) -> PathBuf {
     data.join(format!("geo/{index}.mmdb"))
 }
 
-fn store(body: Vec<u8>, path: &Path) -> io::Result<()> {
+pub(super) fn mark_of(url: &str) -> String {
+    blake3::hash(url.as_bytes()).to_string()
+}
+
+/// Opens a copy if it has this mark; blocks.
+pub(super) fn open(file: &Path, mark: &str) -> Option<(File, Edition)> {
+    let _marks = MARKS.lock();
+    if fs::read_to_string(file.with_extension("source")).ok()? != mark {
+        return None;
+    }
+    let opened = File::open(file).ok()?;
+    let metadata = opened.metadata().ok()?;
+    let downloaded_ms = metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64;
+    Some((opened, Edition { downloaded_ms, bytes: metadata.len() }))
+}
+
+/// Replaces a copy with what its URL has now.
+pub(super) async fn download(url: &str, file: PathBuf) -> Result<(), FetchError> {
+    tracing::info!(file = %file.display(), "the node downloads a GeoIP file");
+    let fetched = tokio::time::timeout(TIMEOUT, fetch_latest(url)).await;
+    let body = fetched.map_err(|_| FetchError::io("it takes too long"))??;
+    replace(file, mark_of(url), body, unix_ms()).await
+}
+
+async fn fetch_latest(url: &str) -> Result<Vec<u8>, FetchError> {
+    let now = unix_ms();
+    let fetched = fetch(&in_month(url, now), BYTES_MAX).await;
+    // A month's file appears some time after the month has begun.
+    if matches!(fetched, Err(FetchError::Status(StatusCode::NOT_FOUND)))
+        && let Some(previous) = in_previous_month(url, now)
+    {
+        return fetch(&previous, BYTES_MAX).await;
+    }
+    fetched
+}
+
+/// Replaces a copy if the body holds an MMDB file.
+pub(super) async fn replace(
+    file: PathBuf,
+    mark: String,
+    body: Vec<u8>,
+    downloaded_ms: UnixMs,
+) -> Result<(), FetchError> {
+    let stored = spawn_blocking(move || {
+        // A cancelled download may still be writing.
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = TURN.lock();
+        let new = file.with_extension("new");
+        let written = store(body, &new, downloaded_ms).map_err(FetchError::io);
+        let stored = written.and_then(|()| install(&new, &file, &mark));
+        stored.inspect_err(|_| drop(fs::remove_file(new)))
+    });
+    stored.await.map_err(FetchError::io)?
+}
+
+fn store(body: Vec<u8>, path: &Path, downloaded_ms: UnixMs) -> io::Result<()> {
     fs::create_dir_all(path.with_file_name(""))?;
     let mut file = File::create(path)?;
     if body.starts_with(&[0x1f, 0x8b]) {
@@ -101,8 +176,18 @@ fn store(body: Vec<u8>, path: &Path) -> io::Result<()> {
         unpack(&body[..], &mut file)?;
     }
     drop(body);
-    file.sync_all()?;
-    Geo::open(&[path]).map(drop).map_err(|_| io::Error::other("it sends no MMDB file of at most 512 MiB"))
+    file.set_modified(UNIX_EPOCH + Duration::from_millis(downloaded_ms))?;
+    file.sync_all()
+}
+
+fn install(new: &Path, file: &Path, mark: &str) -> Result<(), FetchError> {
+    if Geo::open(&[new]).is_err() {
+        return Err(FetchError::Unusable("it sends no MMDB file of at most 512 MiB".to_owned()));
+    }
+    let _marks = MARKS.lock();
+    fs::rename(new, file)
+        .and_then(|()| fs::write(file.with_extension("source"), mark))
+        .map_err(FetchError::io)
 }
 
 /// Copies the first `.mmdb` of a tar archive, or else the whole input.
@@ -119,5 +204,21 @@ fn unpack(mut input: impl BufRead, out: &mut File) -> io::Result<u64> {
             return io::copy(&mut input.take(size), out);
         }
         io::copy(&mut input.by_ref().take(size.next_multiple_of(TAR_BLOCK as u64)), &mut io::sink())?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_this_month_and_then_the_one_before() {
+        for (day, month, before) in
+            [(31, "1970-02", "1970-01"), (89, "1970-03", "1970-02"), (365, "1971-01", "1970-12")]
+        {
+            assert_eq!(in_month(MONTH, day * DAY_MS), month);
+            assert_eq!(in_previous_month(MONTH, day * DAY_MS).as_deref(), Some(before));
+            assert_eq!(in_previous_month("https://a.test/", day * DAY_MS), None);
+        }
     }
 }

@@ -52,7 +52,7 @@ impl Feed {
 }
 
 async fn entries_at(url: &str) -> Result<list::Listed, String> {
-    let body = fetch(url, BODY_BYTES_MAX).await?;
+    let body = fetch(url, BODY_BYTES_MAX).await.map_err(|error| error.to_string())?;
     let parsed = spawn_blocking(move || list::read(&text::lossy(body))).await;
     match parsed.map_err(|error| error.to_string())?? {
         listed if listed.could_be_a_notice() => Err(match listed.entries.first() {

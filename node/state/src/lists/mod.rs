@@ -14,6 +14,8 @@
 //! | `feeds` | the URLs that a list follows |
 //! | `fetch` | the request for a URL |
 //! | `downloads` | copies of MMDB files |
+//! | `turns` | which node downloads an MMDB file |
+//! | `sharing` | how the other nodes get it |
 
 mod downloads;
 mod feeds;
@@ -21,6 +23,8 @@ mod fetch;
 mod redirects;
 mod segments;
 mod settings;
+mod sharing;
+mod turns;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,6 +59,7 @@ pub use self::{
     redirects::{RedirectChange, RedirectPlan},
     segments::Origin,
     settings::{GeoSettings, ListSettings, Settings},
+    sharing::GeoFiles,
 };
 
 /// The addresses that limits ban are committed at most this often.
