@@ -167,7 +167,7 @@ pub(crate) enum Command {
     Records(records::RecordsOptions),
     /// Search the recent requests of all nodes, or list the slowest and the most failing URLs
     Requests(requests::RequestsOptions),
-    /// Show or change what all nodes share: ACME, DNS, PoPs, GeoIP, alerts, logs, recent requests, tracing and purge forwarding
+    /// Show or change what all nodes share: ACME, DNS, PoPs, GeoIP, alerts, logs, metrics, recent requests, tracing and purge forwarding
     Settings(settings::SettingsOptions),
 }
 

@@ -24,6 +24,7 @@ pub struct MeshBuilder {
     arguments: Vec<String>,
     cluster: Option<Arc<Cluster>>,
     net: Option<Arc<Net>>,
+    has_distinct_addresses: bool,
     token: Option<String>,
     shim: Option<PathBuf>,
     wrapper: Vec<String>,
@@ -144,6 +145,12 @@ impl MeshBuilder {
         self
     }
 
+    /// Puts the nodes that are added from here on at 127.0.0.1, 127.0.0.2 and so on, so that all can bind one port.
+    pub fn distinct_addresses(mut self) -> Self {
+        self.has_distinct_addresses = true;
+        self
+    }
+
     /// The mesh before any of its nodes is started.
     pub fn build(self) -> Mesh {
         Mesh { nodes: Default::default(), builder: self }
@@ -161,7 +168,8 @@ impl MeshBuilder {
 
     pub(super) fn member(&mut self, name: &str, region: &str, pop: &str, peer: Option<&str>) {
         let place = self.net.as_ref().map(|net| net.place(name));
-        let ip = place.as_ref().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |place| place.address);
+        let number = if self.has_distinct_addresses { self.members.len() as u8 + 1 } else { 1 };
+        let ip = place.as_ref().map_or(IpAddr::V4(Ipv4Addr::new(127, 0, 0, number)), |place| place.address);
         let mut node = cluster::Node::on_free_ports(name, region, pop, ip);
         node.namespace = place.map(|place| place.namespace);
         let peers = peer.map(str::to_owned).into_iter().collect();

@@ -23,8 +23,8 @@ const LANGUAGES: [&str; 9] = ["bash", "console", "diff", "ini", "json", "python"
 /// `operations::fleet` runs the examples in these folders.
 const GUIDES: [&str; 5] = ["start", "site", "features", "operate", "network"];
 
-const MESH_SETTINGS: [&str; 8] =
-    ["acme", "alerts", "dns", "geo", "logs", "purge_forward", "requests", "tracing"];
+const MESH_SETTINGS: [&str; 9] =
+    ["acme", "alerts", "dns", "geo", "logs", "metrics", "purge_forward", "requests", "tracing"];
 
 /// The service to which a user adds a block that defines none.
 const SERVICE: &str =

@@ -28,6 +28,7 @@ pub(crate) struct Authorizer {
     pub tokens: Tokens,
     pub attempts: Attempts,
     hosts: Vec<String>,
+    always_requires_token: bool,
     records: Records,
     mesh_settings: Option<Arc<dyn Applier>>,
 }
@@ -42,7 +43,19 @@ pub(super) fn demand_same_origin(headers: &HeaderMap) -> Result<(), ApiError> {
 impl Authorizer {
     pub fn new(settings: &Settings, tokens: Tokens, attempts: Attempts, state: &AdminState) -> Self {
         let AdminState { records, mesh_settings, .. } = state.clone();
-        Self { tokens, attempts, hosts: settings.hosts.clone(), records, mesh_settings }
+        Self {
+            tokens,
+            attempts,
+            hosts: settings.hosts.clone(),
+            always_requires_token: false,
+            records,
+            mesh_settings,
+        }
+    }
+
+    /// Makes the authorizer fit for a listener that other machines reach although the node's file has no tokens.
+    pub fn requiring_token(self) -> Self {
+        Self { always_requires_token: true, ..self }
     }
 
     pub fn check(&self, headers: &HeaderMap, scope: Scope) -> Result<Permit, ApiError> {
@@ -115,7 +128,8 @@ impl Authorizer {
             }
         };
         let credentials = ["authorization", "x-auth-key", "fastly-key"].into_iter();
-        self.tokens.configured().is_empty()
+        !self.always_requires_token
+            && self.tokens.configured().is_empty()
             && !self.mesh_settings.as_ref().is_some_and(|settings| settings.requires_token())
             && !is_proxied(headers)
             && !credentials.filter_map(|name| headers.get(name)?.to_str().ok()).any(is_issued)

@@ -26,6 +26,7 @@ use hyper_util::{
 };
 use parking_lot::Mutex;
 use starling_base::listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit};
+use starling_proto::traffic::Prefix;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -188,9 +189,7 @@ impl Drop for Busy {
 /// Serves one listener until `stop`, and then drains its connections.
 pub(super) async fn serve(listener: TcpListener, server: Server, stop: CancellationToken) {
     let connections = listen::accept(&listener, &stop, None, |(stream, peer)| {
-        let is_local = peer.ip().to_canonical().is_loopback()
-            || stream.local_addr().is_ok_and(|own| own.ip() == peer.ip());
-        let tracked = server.admission.admit(peer.ip(), is_local)?;
+        let tracked = server.admission.admit(peer.ip(), is_of_this_machine(&stream, peer.ip()))?;
         Some(receive(stream, server.clone(), tracked, stop.clone()))
     })
     .await;
@@ -198,6 +197,29 @@ pub(super) async fn serve(listener: TcpListener, server: Server, stop: Cancellat
     if connections.drain(STOP_TIMEOUT).await.aborted > 0 {
         tracing::warn!("admin requests were cut off at the end");
     }
+}
+
+/// Serves the clients in `networks` until `stop`. Their connections end with this call, without a drain.
+pub(super) async fn serve_networks(
+    listener: &TcpListener,
+    networks: &[Prefix],
+    server: Server,
+    stop: &CancellationToken,
+) {
+    let connections = listen::accept(listener, stop, None, |(stream, peer)| {
+        if !networks.iter().any(|network| network.contains(&peer.ip())) {
+            tracing::debug!(%peer, "a client is outside the allowed networks");
+            return None;
+        }
+        let tracked = server.admission.admit(peer.ip(), is_of_this_machine(&stream, peer.ip()))?;
+        Some(receive(stream, server.clone(), tracked, stop.clone()))
+    })
+    .await;
+    drop(connections);
+}
+
+fn is_of_this_machine(stream: &TcpStream, peer: IpAddr) -> bool {
+    peer.to_canonical().is_loopback() || stream.local_addr().is_ok_and(|own| own.ip() == peer)
 }
 
 /// The type of a TLS record that begins a handshake (RFC 8446 section 5.1); no HTTP request begins so.

@@ -24,6 +24,7 @@ mod connectors;
 mod dashboard;
 mod dashboard_service;
 mod describe;
+mod discovery;
 mod dns;
 mod doctor;
 mod error;
@@ -39,6 +40,7 @@ mod lists;
 mod manual;
 mod mesh;
 mod mesh_settings;
+mod metrics_listener;
 mod node;
 mod openapi;
 mod operations;
@@ -107,6 +109,7 @@ pub use lists::{ListChange, ListEntries, ListsReport};
 pub use manual::{ManualFile, install_manual};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use mesh_settings::{SettingChange, SettingStatus, SettingsChange, SettingsReport};
+pub use metrics_listener::MetricsListener;
 pub use node::{WARM_PEER, WARM_TIMEOUT};
 pub use operations::Operations;
 pub use purge::preview::{NodePreview, OriginLoad, PurgePreview};
@@ -134,7 +137,7 @@ pub use services::{
     staged::StagedStatus,
     versions::{ServiceDiff, ServiceHistory},
 };
-pub use settings::Settings;
+pub use settings::{MetricsSettings, Settings};
 pub use state::AdminState;
 pub use tokens::{TokenChange, TokenStatus};
 pub use urls::{TargetUrl, target_url};

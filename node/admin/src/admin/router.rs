@@ -7,13 +7,13 @@ use axum::{
     response::Response,
     routing::{self, MethodFilter},
 };
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
 use starling_base::tokens::{Scope, bearer};
 use starling_state::audit::{Audit, AuditEntry, AuditKind};
 
 use super::{
-    Answer, Api, ApiError, audit, manual, node,
+    Answer, Api, ApiError, audit, discovery, manual, node,
     routes::{
         self,
         row::{Access, Route},
@@ -49,6 +49,19 @@ pub(super) fn health_only(api: Api) -> Router {
         .route("/healthz", routing::get(node::healthz))
         .route("/readyz", routing::get(node::readyz))
         .fallback(ApiError::bad_request("tls", message))
+        .with_state(api)
+}
+
+/// The routes of the listener for metrics, which has this port on all nodes.
+pub(super) fn metrics_only(api: Api, port: u16) -> Router {
+    let targets = move |api: Api, headers: HeaderMap| discovery::targets(api, headers, port);
+    let check = middleware::from_fn_with_state((api.clone(), Access::Global(&[Scope::Read])), authorise);
+    Router::new()
+        .route("/metrics", routing::get(node::metrics))
+        .route("/targets", routing::get(targets))
+        .route_layer(check)
+        .route("/readyz", routing::get(node::readyz))
+        .fallback(ApiError::not_found("this port serves only /metrics, /readyz and /targets"))
         .with_state(api)
 }
 

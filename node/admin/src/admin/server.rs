@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::BoxFuture;
 use starling_base::{
     listen::{PassedSocket, inherited},
     metrics::Metrics,
@@ -17,7 +18,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    AdminState, Api, Settings,
+    AdminState, Api, MetricsListener, Settings,
     api::ApiParts,
     auth::{Authorizer, attempts::Attempts},
     connections::{self, Admission, Server},
@@ -96,16 +97,22 @@ impl Admin {
             .collect()
     }
 
+    /// Returns the task that serves the listener for metrics, with this API's certificate and its count of wrong tokens.
+    pub fn serve_metrics(
+        &self,
+        listener: MetricsListener,
+        state: AdminState,
+        tokens: Tokens,
+    ) -> BoxFuture<'static, ()> {
+        let authorizer = Authorizer::new(&self.settings, tokens, self.attempts.clone(), &state);
+        Box::pin(listener.run(new_api(state, authorizer.requiring_token()), self.tls.clone()))
+    }
+
     /// Serves until `stop`, and then drains its connections.
     #[starling_base::boxed]
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
         let authorizer = Authorizer::new(&self.settings, self.tokens, self.attempts, &state);
-        let api = Api(Arc::new(ApiParts {
-            state,
-            authorizer,
-            log_followers: Default::default(),
-            openapi: openapi::document,
-        }));
+        let api = new_api(state, authorizer);
         let cleartext = router::health_only(api.clone());
         let router = router::router(api);
         let admission = Admission::default();
@@ -117,4 +124,13 @@ impl Admin {
         }
         while listeners.join_next().await.is_some() {}
     }
+}
+
+fn new_api(state: AdminState, authorizer: Authorizer) -> Api {
+    Api(Arc::new(ApiParts {
+        state,
+        authorizer,
+        log_followers: Default::default(),
+        openapi: openapi::document,
+    }))
 }

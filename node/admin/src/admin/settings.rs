@@ -6,7 +6,7 @@ use starling_base::{
     text,
     tokens::{Scope, Token, TokenSecret},
 };
-use starling_proto::settings::Section;
+use starling_proto::{settings::Section, traffic::Prefix};
 
 starling_proto::settings! {
     /// These keys control access to the admin API, which listens on `node.admin`. From another machine, call it with
@@ -19,6 +19,16 @@ starling_proto::settings! {
         /// An API without tokens answers to these names, to IP addresses and to `localhost`.
         hosts: Vec<String> = text().map(|host| host.to_ascii_lowercase()).list(),
         tokens: Vec<Token> = tables_of(TokenKeys::build),
+    }
+
+    /// This section opens `/metrics`, `/readyz` and the list of nodes to [Prometheus](monitoring.md#prometheus).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct MetricsSettings {
+        /// Clients in these networks may connect. Without any, the port is closed.
+        allow: Vec<Prefix> = network().list(),
+        /// Each node listens on this port, at the IP address of `node.mesh`. A standalone node listens at all addresses of
+        /// the first network's family.
+        port: u16 = number(1..=65_535).default(9180),
     }
 
     /// Without tokens in this file the API is open to all, which is allowed only on loopback. Each token has exactly

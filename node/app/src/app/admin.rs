@@ -11,6 +11,7 @@ use starling_analytics::{Analytics, usage::Meter};
 use starling_base::{
     handler::{Request, Scheme},
     metrics::{self, Metrics},
+    tasks::Tasks,
 };
 use starling_edge::Edge;
 use starling_forward::Forwarder;
@@ -50,7 +51,8 @@ pub struct Deps<'a> {
 }
 
 impl Deps<'_> {
-    /// Builds the state of the admin API. It starts the alerts and the orderer of certificates, whose handles the API needs.
+    /// Builds the state of the admin API. It starts the alerts and the orderer of certificates, whose handles the API needs,
+    /// and the listener for metrics, which answers from that state.
     pub fn admin_state(&self, view: ReadView) -> AdminState {
         let Self { config, core, reconciler, routing, acme, reload, .. } = *self;
         let reporter = Arc::new(self.reporter());
@@ -80,7 +82,7 @@ impl Deps<'_> {
             .with_zones(move |name| zones.cannot_steer(name));
         let edge = core.edge.clone();
         let telemetry = core.telemetry.clone();
-        AdminState {
+        let state = AdminState {
             purges: Arc::new(self.forwarder.clone()),
             control: Arc::new(control),
             operations: Operations::new(core.tasks.clone(), core.stop.child_token()),
@@ -123,7 +125,12 @@ impl Deps<'_> {
             clock: core.clock,
             metrics: Arc::new(metrics),
             certificates,
-        }
+        };
+
+        let listener = reload.settings.metrics_listener();
+        let serving = self.listeners.admin.serve_metrics(listener, state.clone(), core.tokens.clone());
+        core.tasks.keep("metrics listener", &core.stop, serving);
+        state
     }
 
     fn dns_targets(&self, routes: Arc<crate::routing::RoutesReporter>) -> impl Fn() -> Targets + use<> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! file, reload ─┐
-//! records ──────┼─► effective configuration ─► configure(part) ─► places, DNS, ACME, telemetry, forwarding
+//! records ──────┼─► effective configuration ─► configure(part) ─► places, DNS, ACME, telemetry, metrics, forwarding
 //! downloads ────┘
 //! ```
 //!
@@ -18,6 +18,7 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_acme::Acme;
+use starling_admin::admin::MetricsListener;
 use starling_base::{
     memory::patterns::accepted,
     records::{Follower, Records},
@@ -74,6 +75,7 @@ struct Inner {
     routes: Reloader,
     acme: Acme,
     telemetry: Telemetry,
+    metrics: MetricsListener,
     forwarder: Forwarder,
     /// It covers the tasks that a change starts.
     tasks: Supervisor,
@@ -109,7 +111,7 @@ impl Settings {
     ) -> Self {
         let membership = Membership::of(&config.node.data);
         let first_acme = membership.first_acme();
-        let mut due = BTreeSet::from([Part::Dns, Part::Requests]);
+        let mut due = BTreeSet::from([Part::Dns, Part::Metrics, Part::Requests]);
         due.extend((!config.geo_source.urls.is_empty()).then_some(Part::Geo));
         let this = Self(Arc::new(Inner {
             node: config.node.name.clone(),
@@ -123,6 +125,7 @@ impl Settings {
             routes,
             acme,
             telemetry: core.telemetry.clone(),
+            metrics: MetricsListener::new(core.mesh.as_ref().map(|mesh| mesh.listen.ip()), core.stop.clone()),
             forwarder,
             tasks: Supervisor::current(),
             state: Mutex::new(State {
@@ -146,6 +149,10 @@ impl Settings {
             core.tasks.start_until(&core.stop, this.clone().record_first_acme(text, core.trust.clone()));
         }
         this
+    }
+
+    pub(super) fn metrics_listener(&self) -> MetricsListener {
+        self.0.metrics.clone()
     }
 
     /// Lays a new configuration over the mesh's settings, and returns notes for the operator. It blocks.
@@ -275,6 +282,7 @@ impl Settings {
                 .configure(config.acme.clone(), config.machine.acme_hook.clone())
                 .map_err(|error| format!("`acme.ca_file` {error}"))?,
             Part::Telemetry => telemetry.configure(&config.telemetry),
+            Part::Metrics => self.0.metrics.configure(&config.metrics)?,
             Part::Requests => {
                 telemetry.recent().configure(config.requests.keep.then_some(config.requests.memory_bytes_max))
             }

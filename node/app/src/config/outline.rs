@@ -27,7 +27,7 @@ const SHOWN: &str = "node.name node.region node.pop node.data node.http node.htt
     services.key.query services.policy.store_set_cookie anycast.prefixes anycast.capacity anycast.bgp.asn \
     anycast.rpki.asn access.require_token purge_forward.api purge_forward.service purge_forward.name requests.keep \
     anycast.bgp.peers.address anycast.bgp.peers.asn anycast.pops.pop anycast.pops.ipv4 anycast.pops.ipv6 dns.listen \
-    dns.zones.name dns.zones.names dns.port logs.name node.public_addresses node.tcp_congestion";
+    dns.zones.name dns.zones.names dns.port logs.name metrics.allow metrics.port node.public_addresses node.tcp_congestion";
 /// These show their scheme, host and port.
 const SHOWN_URLS: [&str; 2] = ["services.origins", "services.origins.url"];
 /// These name files that the node reads, as do the keys that end in `_file`.

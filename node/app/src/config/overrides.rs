@@ -27,7 +27,9 @@ pub(super) fn apply(root: &mut Value, sources: &Sources) -> Vec<String> {
         let given = flag.map(|(given, path)| (&given.flag, &given.values[..], path)).or_else(|| {
             let ((name, value), path) = spellings(key)
                 .find_map(|path| Some((sources.environment.get_key_value(&variable(&path))?, path)))?;
-            Some((name, std::slice::from_ref(value), path))
+            // Kubernetes sets STARLING_DNS_PORT=udp://ADDRESS if a service has the name starling-dns.
+            let is_generated = name.ends_with("_PORT") && value.contains("://");
+            (!is_generated).then_some((name, std::slice::from_ref(value), path))
         });
         let Some((name, texts, path)) = given else { continue };
         if let Some(table) = absent.iter().find(|table| is_below(&key.path, table)) {

@@ -44,6 +44,7 @@ starling_proto::settings! {
         functions: starling_functions::Settings = table(),
         admin: admin::Settings = table(),
         admin_certificate: Option<CertificateSettings> = flatten().convert(AdminTls::build),
+        metrics: admin::MetricsSettings = table(),
         log: LogSettings = table(),
         telemetry: telemetry::Settings = flatten(),
         purge_forward: Vec<forward::Target> = tables(),

@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use starling_admin::admin::MetricsSettings;
 use starling_anycast as anycast;
 use starling_forward as forward;
 use starling_proto::settings::{Content, Declared, Section, Source, Value, fields, join};
@@ -36,6 +37,7 @@ pub(crate) enum Part {
     Dns,
     Geo,
     Telemetry,
+    Metrics,
     Requests,
     Forwarding,
 }
@@ -58,7 +60,7 @@ pub(crate) struct Shared {
 }
 
 /// A section comes after those that it relies on.
-pub(crate) static SECTIONS: [Shared; 10] = [
+pub(crate) static SECTIONS: [Shared; 11] = [
     Shared::new("geo", Part::Geo, |config, root| {
         config.lists.geo = lists::Settings::read(root).geo;
         config.geo_source = lists::GeoSource::read(root);
@@ -72,6 +74,9 @@ pub(crate) static SECTIONS: [Shared; 10] = [
     }),
     Shared::new("logs", Part::Telemetry, |config, root| {
         config.telemetry.logs = telemetry::Settings::read(root).logs
+    }),
+    Shared::new("metrics", Part::Metrics, |config, root| {
+        config.metrics = MetricsSettings::read(&root.at("metrics"))
     }),
     Shared::new("requests", Part::Requests, |config, root| {
         config.requests = RequestsSettings::read(&root.at("requests"))

@@ -7,6 +7,7 @@
 export const SECTIONS = {
   acme: { help: 'reference/certificates.html#acme' },
   alerts: { help: 'reference/alerts.html' },
+  metrics: { help: 'reference/monitoring.html#prometheus' },
   access: { help: 'reference/tokens.html' },
   logs: { help: 'reference/logs.html#shipping' },
   requests: { help: 'reference/logs.html#recent-requests' },
@@ -44,6 +45,10 @@ export const SETTING_WORDS = {
   'alerts.hit_ratio_min_percent': ['Alert below this hit ratio, in %', '0 turns this alert off.'],
   'alerts.for': ['Alert when a problem has lasted'],
   'alerts.text_only': ['Send only the text', 'Google Chat needs this.'],
+
+  metrics: ['Prometheus', 'It finds all nodes, and reads their metrics with a token.', { first: ['allow', 'port'] }],
+  'metrics.allow': ['Networks that may connect', '', { example: '10.0.0.0/24' }],
+  'metrics.port': ['Port'],
 
   access: [
     'Local access',

@@ -2,6 +2,7 @@
 
 mod files;
 mod promql;
+mod scraping;
 
 use std::{collections::BTreeSet, fs, path::Path, process::Stdio, sync::Arc};
 
