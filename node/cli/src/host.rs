@@ -8,10 +8,8 @@ use std::{
     path::Path,
 };
 
-use anyhow::ensure;
 use clap::{Args, FromArgMatches};
 use nix::unistd::{Gid, Uid, User, getegid, geteuid, getgrouplist, getgroups, setegid, seteuid, setgroups};
-use starling_admin::admin::{Finding, Severity};
 use starling_app::{
     config::{self, PACKAGED_FILE, Sources, flags::NodeOptions},
     doctor,
@@ -121,22 +119,7 @@ pub(super) fn preflight(file: &Path) -> anyhow::Result<()> {
     for note in &config.notes {
         complain(format_args!("starling: note: {note}"));
     }
-    ensure_no_failure(findings)
-}
-
-/// Prints the warnings, and makes an error of the failures.
-pub(super) fn ensure_no_failure(findings: Vec<Finding>) -> anyhow::Result<()> {
-    let mut failures = Vec::new();
-    for Finding { severity, problem, detail, remedy, .. } in findings {
-        let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
-        let line = format!("{problem}{detail}: {remedy}");
-        match severity {
-            Severity::Failure => failures.push(line),
-            Severity::Warning => complain(format_args!("starling: note: {line}")),
-        }
-    }
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
+    doctor::ensure_no_failure(findings)
 }
 
 #[cfg(test)]

@@ -331,7 +331,7 @@ impl Machine {
             fs::remove_dir_all(&scratch)?;
             let mut config = parsed?;
             config.node.data.clone_from(&self.data);
-            host::ensure_no_failure(doctor::unusable_paths(&config))?;
+            doctor::ensure_no_failure(doctor::unusable_paths(&config))?;
             Ok(config)
         })?;
 
@@ -340,7 +340,7 @@ impl Machine {
         if self.options.no_restart {
             findings = findings.into_iter().map(|finding| finding.failing_if(false)).collect();
         }
-        host::ensure_no_failure(findings)
+        doctor::ensure_no_failure(findings)
     }
 
     /// Writes the configuration unless the operator has one, and checks it.

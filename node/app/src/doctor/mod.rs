@@ -27,7 +27,7 @@ pub use self::{
     files::unreadable_files,
     listeners::unusable_addresses,
     machine::Needs,
-    startup::{obstacles, preflight, preflight_files, unusable_paths},
+    startup::{ensure_no_failure, obstacles, preflight, preflight_files, unusable_paths},
 };
 use crate::{
     config::{self, Config, Sources},

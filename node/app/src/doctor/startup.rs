@@ -2,9 +2,10 @@
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
+use anyhow::ensure;
 use nix::unistd::{AccessFlags, eaccess, geteuid};
-use starling_admin::admin::Finding;
-use starling_base::{access_log::Access, identity::KEY_FILE, output::causes};
+use starling_admin::admin::{Finding, Severity};
+use starling_base::{access_log::Access, identity::KEY_FILE, output::{causes, complain}};
 use starling_rocksdb::formats;
 
 use super::{Needs, of_note, unreadable_files, unusable_addresses};
@@ -44,6 +45,21 @@ pub fn preflight_files(config: &Config) -> Vec<Finding> {
     // The node fits its cache into the memory and the disk that it has.
     findings.extend(Needs::of(config).sizes(None).into_iter().map(|finding| finding.failing_if(false)));
     findings
+}
+
+/// Prints the warnings, and makes an error of the failures.
+pub fn ensure_no_failure(findings: Vec<Finding>) -> anyhow::Result<()> {
+    let mut failures = Vec::new();
+    for Finding { severity, problem, detail, remedy, .. } in findings {
+        let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
+        let line = format!("{problem}{detail}: {remedy}");
+        match severity {
+            Severity::Failure => failures.push(line),
+            Severity::Warning => complain(format_args!("starling: note: {line}")),
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }
 
 /// Checks the data directory and the access log.
