@@ -26,3 +26,14 @@ data:
   {{ . }}: {{ get $stored . | default (randBytes 32 | sha256sum | b64enc) | quote }}
   {{- end }}
 {{- end }}
+{{- if .Values.invite }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "starling.invite" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "starling.labels" . | nindent 4 }}
+data:
+  invite: {{ .Values.invite | trim | b64enc | quote }}
+{{- end }}

@@ -38,19 +38,20 @@ def read(kind: str, name: str) -> dict:
     return json.loads(run("kubectl", "get", kind, name, "--output=json"))
 
 
-def turn_on_http3(*install: str, is_refused: bool) -> None:
+def turn_on_udp(*install: str, is_refused: bool) -> None:
     def ports() -> list[str]:
         return [f"{port['port']}/{port['protocol']}" for port in read("service", "quic-starling")["spec"]["ports"]]
 
     run("helm", "install", "quic", CHART, *install)
     upgrade = ["helm", "upgrade", "quic", CHART, "--reuse-values", "--set=https=true"]
-    first = attempt(*upgrade, "--set=http3=true")
+    with_udp = [*upgrade, "--set=http3=true,dns=true,hostNetwork=true"]
+    first = attempt(*with_udp)
     assert bool(first.returncode) == is_refused, (first.stderr, ports())
     if is_refused:
         run("sh", "-c", first.stderr.split("upgrade again: ")[1].splitlines()[0])
-        run(*upgrade, "--set=http3=true")
-    assert ports() == ["80/TCP", "443/TCP", "443/UDP"], ports()
-    run(*upgrade, "--set=http3=false")
+        run(*with_udp)
+    assert ports() == ["80/TCP", "443/TCP", "443/UDP", "53/TCP", "53/UDP"], ports()
+    run(*upgrade, "--set=http3=false,dns=false")
     assert ports() == ["80/TCP", "443/TCP"], ports()
     run("helm", "uninstall", "quic")
 
@@ -75,10 +76,15 @@ def scenario(work: pathlib.Path) -> None:
     run("helm", "install", "cdn", CHART)
     assert read("secret", "cdn-starling-keys")["data"] == keys
 
-    turn_on_http3("--set=https=true", is_refused=False)
+    refused("another mesh", "helm", "upgrade", "cdn", CHART, "--set=pop=ams,invite=first")
+    run("helm", "install", "ams", CHART, "--values=-", "--set=invite=first", input=example("# ams.yaml"))
+    run("helm", "upgrade", "ams", CHART, "--reuse-values", "--set=invite=second")
+    refused("another mesh", "helm", "upgrade", "ams", CHART, "--reuse-values", "--set=invite=")
+
+    turn_on_udp("--set=https=true,service.type=NodePort,service.nodePorts.https=30043,service.nodePorts.dns=30053", is_refused=False)
     # Such a release is patched as Helm 3 does it.
     for https in ["true", "false"]:
-        turn_on_http3(f"--set=https={https}", "--server-side=false", is_refused=True)
+        turn_on_udp(f"--set=https={https}", "--server-side=false", is_refused=True)
 
 
 if __name__ == "__main__":

@@ -40,8 +40,8 @@ def example(first_line: str) -> str:
     return page[page.index(f"\n{first_line}\n") + 1 :].split("```")[0]
 
 
-def render(*options: str, values: str = "") -> str:
-    return run("helm", "template", "cdn", PACKAGING / "chart", "--namespace=edge", "--values=-", *options, input=values)
+def render(*options: str, values: str = "", release: str = "cdn") -> str:
+    return run("helm", "template", release, PACKAGING / "chart", "--namespace=edge", "--values=-", *options, input=values)
 
 
 def compose(*files: pathlib.Path, **variables: str) -> dict:

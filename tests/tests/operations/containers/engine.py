@@ -53,6 +53,8 @@ def get(address: str, port: int, path: str, **headers: str) -> tuple[int, str]:
 class Engine:
     def __init__(self, work: pathlib.Path, gateway: str) -> None:
         self.work, self.gateway, self.numbers = work, gateway, itertools.count()
+        # The kernel settings of the network at each address, as the operator of a host makes them.
+        self.sysctls: dict[str, str] = {}
         shutil.copy(BINARY, work / "starling")
         (work / "licences").write_text("The image of a test is not distributed.\n")
         run(PACKAGING / "image", work / "starling", work / "image")
@@ -81,6 +83,8 @@ class Container:
         self.variables = dict([IMAGE["ENV"].split("=")]) | variables
         self.root = engine.work / self.namespace
         self.connect(engine.gateway)
+        if address in engine.sysctls:
+            run("nsenter", f"--net=/run/netns/{self.namespace}", "sysctl", "--write", engine.sysctls[address])
         self.mount(engine.root, mounts)
         uid, gid = user.split(":")
         self.enter = [shutil.which("nsenter"), f"--net=/run/netns/{self.namespace}", shutil.which("setpriv"), "--no-new-privs"]

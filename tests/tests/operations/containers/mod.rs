@@ -28,6 +28,11 @@ fn rendered_pods_keep_their_mesh_through_updates_and_losses() {
 }
 
 #[test]
+fn rendered_pops_join_one_mesh_and_answer_dns() {
+    run("pops.py", &["namespaces", "dig"]);
+}
+
+#[test]
 fn rendered_compose_services_keep_their_mesh_and_their_health_check() {
     run("services.py", &["namespaces"]);
 }

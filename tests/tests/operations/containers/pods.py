@@ -10,26 +10,29 @@ import shutil
 import threading
 
 import yaml
-from common import render, run, until
+from common import TIMEOUT_S, render, run, until
 from engine import ORIGIN, Container, Engine, check_purge, get, play
+
+GATEWAY = "10.244.0.1"
+ADDRESSES = (f"10.244.0.{host}" for host in itertools.count(10))
 
 
 class Release:
     """Does the work of Kubernetes for one StatefulSet."""
 
-    def __init__(self, work: pathlib.Path) -> None:
-        self.engine = Engine(work, "10.244.0.1")
-        self.addresses = (f"10.244.0.{host}" for host in itertools.count(10))
+    def __init__(self, engine: Engine, release: str) -> None:
+        self.engine, self.release = engine, release
+        self.name = f"{release}-starling"
         self.objects, self.pods = {}, {}
         # The pods behind the clients' Service. A client holds the lock during its request.
         self.endpoints, self.lock = set(), threading.Lock()
 
     def apply(self, *options: str, values: str) -> None:
-        for item in yaml.safe_load_all(render(*options, values=values)):
+        for item in yaml.safe_load_all(render(*options, values=values, release=self.release)):
             key = item["kind"], item["metadata"]["name"]
             if not self.objects.get(key, {}).get("immutable"):
                 self.objects[key] = item
-        self.set = self.objects["StatefulSet", "cdn-starling"]["spec"]
+        self.set = self.objects["StatefulSet", self.name]["spec"]
         self.pod = self.set["template"]["spec"]
         [self.container] = self.pod["containers"]
 
@@ -42,10 +45,11 @@ class Release:
     def service_port(self, service: str, number: int) -> int:
         spec = self.objects["Service", service]["spec"]
         assert spec["selector"].items() <= self.set["template"]["metadata"]["labels"].items()
-        return self.port(next(port["targetPort"] for port in spec["ports"] if port["port"] == number))
+        target = next(port["targetPort"] for port in spec["ports"] if port["port"] == number)
+        return target if isinstance(target, int) else self.port(target)
 
     def claim(self, ordinal: int) -> pathlib.Path:
-        return self.engine.work / f"claim-{ordinal}"
+        return self.engine.work / f"claim-{self.name}-{ordinal}"
 
     def volume(self, name: str, ordinal: int) -> pathlib.Path:
         group = self.pod["securityContext"]["fsGroup"]
@@ -67,19 +71,39 @@ class Release:
             (path / key).symlink_to(f"..data/{key}")
         return path
 
-    def start(self, ordinal: int, address: str = "") -> None:
-        name, address = f"cdn-starling-{ordinal}", address or next(self.addresses)
-        variables = dict(self.objects["ConfigMap", self.container["envFrom"][0]["configMapRef"]["name"]]["data"])
-        for variable in self.container["env"]:
-            match variable["valueFrom"]:
+    def run_container(self, container: dict, ordinal: int, address: str) -> Container:
+        name = f"{self.name}-{ordinal}"
+        variables = {}
+        for source in container.get("envFrom", []):
+            variables |= self.objects["ConfigMap", source["configMapRef"]["name"]]["data"] or {}
+        for variable in container["env"]:
+            match variable.get("valueFrom"):
+                case None:
+                    variables[variable["name"]] = variable["value"]
                 case {"fieldRef": {"fieldPath": field}}:
                     variables[variable["name"]] = {"metadata.name": name, "status.podIP": address}[field]
                 case {"secretKeyRef": {"name": secret, "key": key}}:
                     variables[variable["name"]] = self.secret(secret)[key]
-        arguments = [re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], word) for word in self.container["args"]]
-        mounts = [(self.volume(m["name"], ordinal), m["mountPath"], m.get("readOnly")) for m in self.container["volumeMounts"]]
+        arguments = [re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], word) for word in container["args"]]
+        mounts = [(self.volume(m["name"], ordinal), m["mountPath"], m.get("readOnly")) for m in container["volumeMounts"]]
         user = "{runAsUser}:{runAsGroup}".format(**self.pod["securityContext"])
-        self.pods[ordinal] = Container(self.engine, name, address, arguments, variables, mounts, user)
+        return Container(self.engine, name, address, arguments, variables, mounts, user)
+
+    def initialize(self, ordinal: int, address: str) -> str | None:
+        """Runs the init containers, and returns the log of one that fails."""
+        for spec in self.pod.get("initContainers", []):
+            container = self.run_container(spec, ordinal, address)
+            code = container.process.wait(TIMEOUT_S)
+            container.remove()
+            if code != 0:
+                return container.log.read_text()
+        return None
+
+    def start(self, ordinal: int, address: str = "") -> None:
+        address = address or next(ADDRESSES)
+        failure = self.initialize(ordinal, address)
+        assert failure is None, failure
+        self.pods[ordinal] = self.run_container(self.container, ordinal, address)
 
     def passes(self, ordinal: int, probe: str) -> bool:
         self.pods[ordinal].check_running()
@@ -110,7 +134,7 @@ class Release:
 
     def check(self, step: str) -> None:
         self.await_ready()
-        check_purge(list(self.pods.values()), self.service_port("cdn-starling", 80))
+        check_purge(list(self.pods.values()), self.service_port(self.name, 80))
         print(f"ok: {step}", flush=True)
 
 
@@ -125,7 +149,7 @@ def visit(release: Release, done: threading.Event) -> int:
 
 
 def scenario(work: pathlib.Path) -> None:
-    release = Release(work)
+    release = Release(Engine(work, GATEWAY), "cdn")
     release.apply(values=f"origin: {ORIGIN}")
     assert release.set["podManagementPolicy"] == "Parallel"
     release.start(0)

@@ -94,7 +94,8 @@ def check(work: pathlib.Path) -> None:
     assert licences == (work / "image/usr/share/doc/starling/licences").read_text()
     assert licences == run("zcat", work / "package/usr/share/doc/starling/licences.gz")
 
-    assert f'image: "{IMAGE}:{version}"' in run("helm", "template", out / f"starling-chart-{version}.tgz")
+    rendered = run("helm", "template", out / f"starling-chart-{version}.tgz", "--set=monitoring.prometheusRule=true")
+    assert f'image: "{IMAGE}:{version}"' in rendered and "StarlingNodeGone" in rendered
     for service in compose(out / "compose.yaml")["services"].values():
         assert service["image"] == f"{IMAGE}:{version}" and "build" not in service
 
