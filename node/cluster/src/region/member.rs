@@ -159,18 +159,19 @@ impl Running {
     }
 
     pub fn group_id(&self) -> Option<u64> {
-        id_and_epoch(self.raft.metrics().borrow().membership_config.membership())
+        self.with_metrics(|metrics| id_and_epoch(metrics.membership_config.membership()))
             .map(|(group_id, _)| group_id)
     }
 
     pub fn epoch(&self) -> Option<u64> {
-        id_and_epoch(self.raft.metrics().borrow().membership_config.membership()).map(|(_, epoch)| epoch)
+        self.with_metrics(|metrics| id_and_epoch(metrics.membership_config.membership()))
+            .map(|(_, epoch)| epoch)
     }
 
     pub fn leads(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        metrics.state == ServerState::Leader && self.later_leader(&metrics).is_none()
+        self.with_metrics(|metrics| {
+            metrics.state == ServerState::Leader && self.later_leader(metrics).is_none()
+        })
     }
 
     /// The entries that were sent ahead under this id, or the bytes received so far.
