@@ -153,9 +153,9 @@ impl<'a> ResponseSender<'a> {
                     left => left,
                 })
                 .await?;
-            // A window that opens does not end the wait.
+            // A window may also have opened during the wait, and may be used up again.
             let had_window =
-                had_window || (left == *unsent && self.stream.with(|session, id| session.has_window(id)));
+                had_window || left < *unsent || self.stream.with(|session, id| session.has_window(id));
             // A stream with an open window only waited for its turn, so the progress of the whole connection counts for it.
             let of_all =
                 if had_window { self.stream.with(|session, _| session.data_bytes()) - before } else { 0 };

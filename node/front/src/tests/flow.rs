@@ -81,6 +81,25 @@ async fn a_steady_reader_is_not_cut_between_two_writes() {
 }
 
 #[tokio::test]
+async fn a_stream_with_small_windows_is_not_cut_while_its_connection_moves() {
+    const TWO_REQUESTS_WITHOUT_WINDOWS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\
+        \0\0\x06\x04\0\0\0\0\0\0\x04\0\0\0\0\
+        \0\0\x0f\x01\x05\0\0\0\x01\x82\x86\x04\x08/endless\x01\x01a\
+        \0\0\x0f\x01\x05\0\0\0\x03\x82\x86\x04\x08/endless\x01\x01a";
+    const WINDOWS_OF_1_AND_1024: &[u8] =
+        b"\0\0\x04\x08\0\0\0\0\x01\0\0\0\x01\0\0\x04\x08\0\0\0\0\x03\0\0\x04\0";
+    let front = run(Limits { write_idle_timeout: Duration::from_secs(4), ..limits() }).await;
+    let mut stream = TcpSocket::new_v4().unwrap().connect(front.address).await.unwrap();
+    stream.write_all(TWO_REQUESTS_WITHOUT_WINDOWS).await.unwrap();
+    for _ in 0..55 {
+        sleep(Duration::from_millis(100)).await;
+        stream.write_all(WINDOWS_OF_1_AND_1024).await.unwrap();
+        stream.read_exact(&mut [0; 1025]).await.unwrap();
+    }
+    assert_eq!(front.counters.timeout_write_rate.get(), 0);
+}
+
+#[tokio::test]
 async fn a_client_that_takes_nothing_holds_a_few_pieces_and_later_gets_all() {
     let front = run(limits()).await;
     let client = client(&front).await;
