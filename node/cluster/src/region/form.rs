@@ -98,6 +98,12 @@ impl Member {
             match running.raft.initialize(member_infos).await {
                 Ok(()) => {
                     tracing::info!(region = %self.settings.region, epoch, ?voters, "the group is formed");
+                    // Until Raft's metrics show the group, the next tick would form it again.
+                    let _ = running
+                        .raft
+                        .wait(Some(FRESH))
+                        .metrics(|metrics| metrics.membership_config.log_id().is_some(), "formed")
+                        .await;
                     return;
                 }
                 Err(error) => tracing::error!(%error, "the group was not formed"),
