@@ -408,9 +408,11 @@ impl Acme {
             Some(Problem { at_ms: now, why: why.clone(), wait, awaits_visitor, handshake_orders });
         self.0.counters.failed.increment();
 
-        if is_limited && let Some(limit) = SharedLimit::named_in(&why) {
-            // The names come back together, and their refusals would use up the orders of all others.
+        if is_limited {
+            // Repeated refusals would use up the orders of all other names.
             budget.refund();
+        }
+        if is_limited && let Some(limit) = SharedLimit::named_in(&why) {
             for (other, about) in names {
                 if limit.concerns(other) && self.current(records, other).is_none() {
                     about.hold_back(until, &why, now);
