@@ -142,6 +142,12 @@ impl Machine {
         if text.is_none() {
             sources.file = None;
         }
+        // The membership keeps these, so they may come from the operator's shell.
+        for name in ["STARLING_NAME", "STARLING_REGION", "STARLING_POP"] {
+            if let Ok(value) = std::env::var(name) {
+                sources.environment.entry(name.to_owned()).or_insert(value);
+            }
+        }
         let given = config::given(&sources)?;
         ensure!(
             !given.has_credentials,

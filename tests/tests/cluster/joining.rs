@@ -148,6 +148,7 @@ async fn only_a_valid_token_admits_a_machine_and_its_ticket_renews_itself() {
 fn file_of_first_node(dir: &Path, origin: &TestOrigin, router_port: u16) -> String {
     let certificate = TestCa::new().issue(dir, "site", &["a.test"]);
     let [data, token, volume] = ["data", "operator.token", "volume"].map(|name| dir.join(name));
+    fs::remove_file(&certificate.key).unwrap();
     fs::create_dir(&volume).unwrap();
     format!(
         "certificates = [{{ cert_file = {:?}, key_file = {:?} }}]
@@ -206,6 +207,7 @@ async fn a_new_node_takes_only_the_keys_of_the_mesh_and_joins_only_if_it_can_sta
     let second = Node::builder().name("edge-7").toml(toml).start_in(dir).await;
     until_caught_up(&second).await;
     second.get("/").await.expect_status(200);
+    second.admin_get("/v1/status").await.expect_status(401);
 
     for (owner, code) in [(&second, 0), (&first, 1)] {
         fs::write(&env, format!("STARLING_HTTP={}\nSTARLING_ADMIN={}", owner.http(), owner.admin())).unwrap();

@@ -20,11 +20,13 @@ enum Scope {
 
 /// A table, a scope, and the keys of that table which have it, as the manual spells them. A key includes all below it.
 const SCOPES: &[(&str, Scope, &str)] = &[
-    ("", Machine, "certificates log"),
+    ("", Machine, "log"),
+    ("", Mesh, "certificates"),
     ("", Mesh, "access acme alerts logs metrics prefetch purge_forward region relay requests tracing"),
     ("", Serving, "geo lists rules services"),
     ("node", Machine, "name region pop data admin mesh peers public_addresses weight region_expect"),
-    ("node", Machine, "cert key ticket cluster_key cluster_key_pub acme_hook tcp_congestion"),
+    ("node", Machine, "ticket cluster_key cluster_key_pub tcp_congestion"),
+    ("node", Mesh, "cert key acme_hook"),
     ("node", Mesh, "http https http3 trusted_proxies proxy_protocol shared_dirs"),
     ("node", Mesh, "drain_timeout overlap_timeout"),
     ("mesh", Machine, "secret_file advertise link_quic"),

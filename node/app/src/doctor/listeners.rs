@@ -40,7 +40,8 @@ fn wanted(config: &Config) -> Vec<Wanted> {
     let mut tcp = [&front.http[..], &front.https[..], &config.admin.listen[..]].concat();
     let mut udp = Vec::new();
     if let Some(mesh) = &config.mesh {
-        let link = mesh.with_usual_quic_port();
+        // If the usual port for QUIC is taken, the node chooses another.
+        let link = &mesh.link;
         tcp.push(link.listen);
         udp.extend([link.listen, link.listen_quic]);
     }

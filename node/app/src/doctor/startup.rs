@@ -5,7 +5,11 @@ use std::{fs, os::unix::fs::MetadataExt, path::Path};
 use anyhow::ensure;
 use nix::unistd::{AccessFlags, eaccess, geteuid};
 use starling_admin::admin::{Finding, Severity};
-use starling_base::{access_log::Access, identity::KEY_FILE, output::{causes, complain}};
+use starling_base::{
+    access_log::Access,
+    identity::KEY_FILE,
+    output::{causes, complain},
+};
 use starling_rocksdb::formats;
 
 use super::{Needs, of_note, unreadable_files, unusable_addresses};

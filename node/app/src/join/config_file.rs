@@ -46,7 +46,13 @@ disk_bytes_max = "50%"
 pub fn adopted(text: &str, data: &Path) -> Result<String, toml::de::Error> {
     let usual_text = first(data, None);
     let usual: Table = usual_text.parse()?;
-    let mut ours = SortedKeys::of(text.parse()?).table;
+    let SortedKeys { table: mut ours, unusable, .. } = SortedKeys::of(text.parse()?);
+    // Without its tokens, the API would be open to every user of this machine.
+    if unusable.contains_key("admin.tokens")
+        && let Value::Table(access) = ours.entry("access").or_insert(Table::new().into())
+    {
+        access.insert("require_token".to_owned(), true.into());
+    }
     for (path, value) in SortedKeys::of(usual.clone()).of_machine {
         if let Some((table, key)) = path.split_once('.')
             && let Value::Table(table) = ours.entry(table).or_insert(Table::new().into())

@@ -68,7 +68,7 @@ impl MeshSettings {
 
     /// The link's settings, with a QUIC port that a firewall can know unless the operator has chosen one. Nodes that share
     /// loopback would take each other's ports.
-    pub(crate) fn with_usual_quic_port(&self) -> link::Settings {
+    pub(super) fn with_usual_quic_port(&self) -> link::Settings {
         let mut link = self.link.clone();
         if link.listen_quic.port() == 0 && link.listen.port() != 0 && !link.listen.ip().is_loopback() {
             link.listen_quic.set_port(link.listen.port().checked_add(QUIC_PORT_OFFSET).unwrap_or(0));
