@@ -3,8 +3,11 @@
 STARLING_GUIDES selects stories by a regular expression. The upgrade needs STARLING_FORMER_BINARY.
 """
 
+import http.client
 import pathlib
 import re
+import socket
+import ssl
 import subprocess
 import sys
 
@@ -17,6 +20,7 @@ from systems import boot
 
 CLUSTER_KEY = "/var/lib/starling/mesh/cluster.key"
 CONFIG = "/etc/starling/node.toml"
+CURL_REFUSED = 7
 # The guides tell their reader to wait for what these commands show. All others get one attempt.
 AWAITED = ("starling certificates", "starling routes")
 
@@ -88,6 +92,12 @@ def announce_prefix(node, laptop):
     follow([at_laptop], laptop)
 
 
+def forbid_ipv6(host):
+    directory = "/etc/systemd/system/starling.service.d"
+    host.run(f"sudo mkdir {directory} && printf '[Service]\\nRestrictAddressFamilies=~AF_INET6\\n' | sudo tee {directory}/ipv4.conf")
+    host.run("sudo systemctl daemon-reload")
+
+
 def remove_and_purge(host):
     key = host.run(f"sudo sha256sum {CLUSTER_KEY}").split()[0]
     host.run("sudo apt remove -y starling")
@@ -111,7 +121,10 @@ def from_the_repository_to_the_removal(built):
         announce_prefix(first, laptop=second)
 
         install(second)
+        second.run("sudo hostname localhost && echo STARLING_NAME=ams-1 | sudo tee -a /etc/starling/node.env")
+        forbid_ipv6(second)
         follow(fences("operate/grow"), first, second)
+        assert "router_id" not in second.run(f"sudo cat {CONFIG}"), "the new node has the BGP identity of the first"
         assert "2 of 2 nodes" in second.run(f"starling purge https://{SITE}/about")
 
         assert "cluster key" not in second.run("sudo apt purge -y starling")
@@ -174,7 +187,52 @@ def the_rpm_package_installs_restarts_and_goes(built):
         assert not host.run("find /etc/systemd -name 'starling*'")
 
 
-STORIES = {"guides": from_the_repository_to_the_removal, "rpm": the_rpm_package_installs_restarts_and_goes}
+def begin_download(host):
+    """It lasts until `releases.END` is set."""
+    connection = http.client.HTTPSConnection(ADDRESSES[host.name], timeout=600)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    connection.sock = tls.wrap_socket(socket.create_connection((connection.host, 443), 600), server_hostname=SITE)
+    connection.request("GET", releases.ENDLESS, headers={"host": SITE})
+    return connection.getresponse()
+
+
+def restarts_overlap_and_a_broken_node_refuses(built):
+    releases.publish(built / "current")
+    with boot("lon-1") as host:
+        install(host)
+        follow(fences("start/one-machine"), host)
+        assert "ERROR" not in host.run("sudo journalctl -u starling -p err")
+        download, pids = begin_download(host), [node_pid(host)]
+        assert "only root" in host.attempt("starling restart --data /var/lib/starling")[1]
+        for command in ["sudo starling restart", "sudo apt reinstall -y starling", "sudo starling restart"]:
+            host.run(command)
+            until("systemd follows the new process", lambda: node_pid(host) not in pids)
+            pids.append(node_pid(host))
+        releases.END.set()
+        assert b"end\n" in iter(download.readline, b"")
+        until("the former processes end", lambda: all(host.attempt(f"test -e /proc/{pid}")[0] for pid in pids[:-1]))
+        host.run("sudo systemctl reload starling")
+        assert (node_pid(host), host.run("systemctl show --value --property=NRestarts starling")) == (pids[-1], "0\n")
+
+        host.run(f"echo 'mistake = 1' | sudo tee -a {CONFIG}")
+        assert "mistake" in host.attempt("sudo starling restart")[1]
+        assert node_pid(host) == pids[-1]
+        assert host.attempt("sudo systemctl restart starling")[0]
+        assert host.attempt("curl -sS --max-time 60 http://127.0.0.1/")[0] == CURL_REFUSED
+        until("the journal has the error", lambda: "mistake" in host.run("sudo journalctl -u starling -p err"))
+
+        host.run(f"sudo sed -i /^mistake/d {CONFIG} && sudo systemctl restart starling && sudo starling restart")
+        hung = node_pid(host)
+        host.run(f"sudo sh -c 'kill -STOP {hung}'")
+        until("the watchdog replaces a successor that hangs", lambda: node_pid(host) not in (0, hung))
+
+
+STORIES = {
+    "guides": from_the_repository_to_the_removal,
+    "restarts": restarts_overlap_and_a_broken_node_refuses,
+    "rpm": the_rpm_package_installs_restarts_and_goes,
+}
 if releases.FORMER_BINARY:
     STORIES["upgrade"] = a_mesh_upgrades_from_the_former_package
 

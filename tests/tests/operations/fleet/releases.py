@@ -4,6 +4,7 @@ import os
 import pathlib
 import shutil
 import subprocess
+import threading
 
 import origin
 from machines import BINARY, DIR
@@ -12,6 +13,7 @@ HOST = "releases.example.org"
 URL = f"https://{HOST}"
 PUBLISHED = DIR / "published"
 SIGNER = "releases@example.org"
+ENDLESS, END = "/events", threading.Event()
 FORMER_BINARY = os.environ.get("STARLING_FORMER_BINARY")
 # The former binary gets the unit, the scripts and the guides of this commit, the release 0.4.0.
 FORMER_COMMIT = "f36359c7"
@@ -49,6 +51,14 @@ class Origin(origin.Origin):
     """The site's origin is also the static host. Like an object store, that one does not normalise paths."""
 
     def do_GET(self):
+        if self.path == ENDLESS:
+            self.send_response(200)
+            self.send_header("content-type", "text/event-stream")
+            self.end_headers()
+            while not END.wait(0.5):
+                self.wfile.write(b":\n")
+            self.wfile.write(b"end\n")
+            return
         if self.headers["host"] != HOST:
             super().do_GET()
             return

@@ -95,8 +95,6 @@ def boot(name):
     # With a network from unshare, all of /proc/sys is read-only, so the package changes no setting of this machine.
     command = ["unshare", "--net", "systemd-nspawn", "--boot", f"--directory={make_root(name)}", f"--machine={name}"]
     command += ["--register=no", "--keep-unit", "--notify-ready=yes", "--console=read-only", "--resolv-conf=off", "--link-journal=no"]
-    # Nothing needs saving, and an orderly shutdown sometimes hangs in systemd's own units.
-    command += ["--kill-signal=SIGKILL"]
     variables = {"NOTIFY_SOCKET": f"/run/{name}/notify", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": str(int(HAS_ONLY_CGROUP2))}
 
     with contextlib.ExitStack() as stack:
@@ -112,6 +110,8 @@ def boot(name):
         stack.callback(nspawn.terminate)
 
         system = System(name, await_boot(notifications))
+        # systemd-nspawn would block once the unread messages fill the queue.
+        notifications.close()
         stack.callback(subprocess.call, [*system.enter, "journalctl", "--no-pager"], stdout=log)
         shell(f"ip link add name {name} master internet up type veth peer name eth0 netns {nspawn.pid}")
         shell(
