@@ -10,10 +10,10 @@ permissions: {}
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     permissions:
       contents: read
-    # Debian 12 sets the oldest C library that the binary runs on. buildah needs the privileges to make namespaces.
+    # buildah and the tests need the privileges to make namespaces.
     container:
       image: rust:1.95-bookworm
       options: --privileged
@@ -24,16 +24,22 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The test of the upgrade reads the former release's guides.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
       - name: Import the signing key
         env:
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
         run: gpg --batch --import <<<"$SIGNING_KEY"
-      - name: Check the tag, build and sign
+      - name: Check the tag, build, test and sign
         env:
           FINGERPRINT: ${{ vars.SIGNING_FINGERPRINT }}
+          DEBEMAIL: ${{ vars.DEBEMAIL }}
+          FORMER: 0.4.0
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           node/packaging/release --tag "$GITHUB_REF_NAME" --image "ghcr.io/${GITHUB_REPOSITORY,,}" --out target/packages/release \
+            --former "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/v$FORMER/starling-$FORMER-linux-amd64.tar.gz" \
             --sign "$FINGERPRINT" --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/latest/download"
       - uses: actions/upload-artifact@v4
         with:
@@ -56,10 +62,14 @@ jobs:
         with:
           name: release
       - run: sha256sum --check SHA256SUMS
-      - name: Push the image
+      - name: Push both images under one name, and the chart
         run: |
-          skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          skopeo copy "oci-archive:$(echo ./*.oci.tar)" "docker://ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+          buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          buildah manifest create starling
+          for image in ./*.oci.tar; do buildah manifest add starling "oci-archive:$image"; done
+          for tag in "${GITHUB_REF_NAME#v}" latest; do buildah manifest push --all starling "docker://ghcr.io/${GITHUB_REPOSITORY,,}:$tag"; done
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm push ./starling-chart-*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       - name: Create the release
         run: |
           gh release create "$GITHUB_REF_NAME" ./* --verify-tag --title "Starling ${GITHUB_REF_NAME#v}" \

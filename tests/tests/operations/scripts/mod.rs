@@ -58,5 +58,5 @@ fn python_passes_ruff() {
 
 #[test]
 fn shell_scripts_pass_shellcheck() {
-    assert_passes("shellcheck", &[], &["sh", "bash"]);
+    assert_passes("shellcheck", &["--external-sources"], &["sh", "bash"]);
 }
