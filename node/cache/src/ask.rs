@@ -85,6 +85,8 @@ pub struct Requester {
     pub span: Option<SpanContext>,
     /// An operator fills the cache, and no visitor waits.
     pub is_prefill: bool,
+    /// It fetches missing bytes of a stored body.
+    pub is_refill: bool,
 }
 
 /// The method and conditions of a client's request, which a fetch for the cache replaces by its own.
@@ -131,7 +133,15 @@ impl Requester {
     /// A client of this node.
     #[inline]
     pub fn client(request_id: u64, span: Option<SpanContext>) -> Self {
-        Self { hop: Hop::Client, node: None, versions: None, request_id, span, is_prefill: false }
+        Self {
+            hop: Hop::Client,
+            node: None,
+            versions: None,
+            request_id,
+            span,
+            is_prefill: false,
+            is_refill: false,
+        }
     }
 
     /// Merges the requesting peer's versions into the stamp. The peer applied those purges before it sent the request.

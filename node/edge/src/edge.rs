@@ -17,7 +17,10 @@ use starling_base::{
     trust::Trust,
 };
 use starling_bucket::Buckets;
-use starling_cache::{Cache, CacheParts, MeshParts};
+use starling_cache::{
+    Cache, CacheParts, MeshParts,
+    writes::{PassOn, Write, WrittenUrl},
+};
 use starling_cluster::purges::Purges;
 use starling_firewall::Firewall;
 use starling_link as link;
@@ -242,6 +245,19 @@ impl Edge {
         if tokio::time::timeout(FLUSH_TIMEOUT, self.0.node.cache.writes.flush()).await.is_err() {
             tracing::warn!("the purges for the latest writes were abandoned at shutdown");
         }
+    }
+
+    /// Sends the URLs of all later writes to the process that takes over.
+    #[doc(hidden)]
+    pub fn pass_writes_on(&self, pass_on: PassOn) {
+        self.0.node.cache.writes.successor.get_or_init(|| pass_on);
+    }
+
+    /// Invalidates the URLs that a former process has passed on.
+    #[doc(hidden)]
+    #[starling_base::boxed]
+    pub async fn invalidate_written(&self, urls: Vec<WrittenUrl>) {
+        self.0.node.cache.writes.invalidate(Write { urls, has_hidden_names: true, is_read_next: true }).await;
     }
 
     /// Waits up to `limit` for running fills, then cancels the rest. Call it after the last request.

@@ -30,7 +30,7 @@ mod visit;
 mod wanted;
 
 pub use starling_base::handler::{self as types, Scheme};
-pub use starling_cache::{MeshParts, MeshSettings};
+pub use starling_cache::{MeshParts, MeshSettings, writes::WrittenUrl};
 pub use starling_outcomes::{
     advice::Advice,
     cache_result::Outcome,

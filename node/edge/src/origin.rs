@@ -108,12 +108,14 @@ impl Node {
             refusal.headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
             return Ok((!has_origin).then_some(refusal));
         }
+        // A former process has no fence. Its refills join only a body of their own version.
+        let is_finishing = requester.is_refill && self.cache.store.is_handed_over();
         let asked = SiteRequest {
             method: &request.method,
             target: &request.path_and_query,
             headers: &request.headers.to_map(),
             has_origin,
-            is_strict: service.settings.freshness == Freshness::Strict,
+            is_strict: service.settings.freshness == Freshness::Strict && !is_finishing,
         };
         let bucket = buckets.with(&service.name, settings.clone());
         let found;

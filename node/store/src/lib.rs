@@ -499,6 +499,11 @@ impl Store {
         drop(spawn_blocking(move || tiers.memory.shrink_to_readers()));
     }
 
+    #[doc(hidden)]
+    pub fn is_handed_over(&self) -> bool {
+        self.0.tiers.volumes.is_handed_over.load(Relaxed)
+    }
+
     /// Filters out hard-purged variants, and those whose disk is lost.
     fn unpurged(&self, variants: Arc<Variants>) -> Option<Arc<Variants>> {
         let is_gone = |object: &Arc<Object>| {

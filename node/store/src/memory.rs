@@ -231,13 +231,19 @@ impl Memory {
 
     /// Frees all but the slices that are being read, and lowers the budget to what their readers need; blocks.
     pub fn shrink_to_readers(&self) {
+        let mut needs_all = false;
         for (key, held) in Vec::from_iter(self.heads().flatten()) {
             self.remove_head(&key);
             let CachedHead::Ready(variants) = held else { continue };
+            needs_all |= variants.objects.iter().any(|object| object.body.has_irreplaceable_fill());
             for body in variants.objects.iter().map(|object| &object.body).filter(|body| !body.has_readers())
             {
                 body.slice_starts().into_iter().for_each(|start| self.remove_slice(body.id(), start));
             }
+        }
+        if needs_all {
+            // Without the disk, only this tier keeps such a body for its slower readers.
+            return;
         }
         self.reserve(|reserved| {
             let mut budget = self.budget.lock();

@@ -40,8 +40,26 @@ impl H3Client {
         address: SocketAddr,
         host: &str,
     ) -> io::Result<Self> {
+        Self::connect_with(local, ca, address, host, quinn::TransportConfig::default()).await
+    }
+
+    /// Connects on loopback, and keeps the connection alive while the test does not read.
+    pub async fn connect_patiently(ca: &TestCa, address: SocketAddr, host: &str) -> io::Result<Self> {
+        let mut transport = quinn::TransportConfig::default();
+        transport.keep_alive_interval(Some(std::time::Duration::from_secs(5)));
+        Self::connect_with(address.ip(), ca, address, host, transport).await
+    }
+
+    async fn connect_with(
+        local: IpAddr,
+        ca: &TestCa,
+        address: SocketAddr,
+        host: &str,
+        transport: quinn::TransportConfig,
+    ) -> io::Result<Self> {
         let config = QuicClientConfig::try_from(client(ca.roots(), &["h3"]).map_err(io::Error::other)?);
-        let config = ClientConfig::new(Arc::new(config.map_err(io::Error::other)?));
+        let mut config = ClientConfig::new(Arc::new(config.map_err(io::Error::other)?));
+        config.transport_config(Arc::new(transport));
         let endpoint = Endpoint::client(SocketAddr::from((local, 0)))?;
         let connecting = endpoint.connect_with(config, address, host).map_err(io::Error::other)?;
         let connection = connecting.await?;

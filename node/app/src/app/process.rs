@@ -1,6 +1,6 @@
 //! Runs a node as a process: signals, restarts, the watchdog and readiness notifications.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use anyhow::Context;
 use futures_util::{FutureExt, future::OptionFuture};
@@ -8,8 +8,9 @@ use serde_json::json;
 use starling_base::{
     listen::{PassedSocket, inherited},
     output::{is_journal, print_line},
+    tasks::Tasks,
 };
-use starling_front::Managed;
+use starling_front::{Http3, Managed};
 use tokio::{
     runtime::{Handle, Runtime},
     signal::unix::{Signal, SignalKind, signal},
@@ -25,7 +26,7 @@ use crate::{
         service_manager::{self, KeepAlive},
         watchdog::Watchdog,
     },
-    restart::{Inheritance, Progress, Request, Requests, Successor},
+    restart::{Inheritance, Progress, Request, Requests, Successor, writes},
 };
 
 /// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.
@@ -78,7 +79,7 @@ async fn serve(
     huge_pages::avoid_if_small();
     let node = process.start(config, inheritance.as_deref().map_or(&[], Inheritance::sockets)).await?;
     if let Some(inheritance) = inheritance {
-        process.requests = Requests::listen(&data);
+        process.listen(&node, data);
         inheritance.report_start();
     }
     process.report_ready(&node);
@@ -120,6 +121,12 @@ impl Process {
         let started = (self.sources.clone(), Applied::new(&config));
         let limits = &mut config.front.limits;
         limits.connections_max = open_files::raise(limits.connections_max);
+        if config.front.http3 == Http3::IfFree
+            && sockets.iter().any(|passed| passed.blocks_udp(&config.front.https))
+        {
+            // The restart must fail, instead of losing HTTP/3 until the next one.
+            config.front.http3 = Http3::On;
+        }
         inherited::adopt(
             sockets,
             &[&config.front.http[..], &config.front.https, &config.admin.listen].concat(),
@@ -127,6 +134,12 @@ impl Process {
         let node = Box::pin(Running::start_from(config, Some(started))).await;
         inherited::close_unclaimed();
         node.inspect(|node| *node.reload.latest.lock() = Some(latest))
+    }
+
+    /// Takes the requests of `starling restart`, and the writes of former processes.
+    fn listen(&mut self, node: &Running, data: PathBuf) {
+        self.requests = Requests::listen(&data);
+        node.core.tasks.start_until(&node.stop_admin, writes::receive(data, node.core.edge.clone()));
     }
 
     fn report_ready(&self, node: &Running) {
@@ -181,7 +194,8 @@ impl Process {
         request.tell(&Progress::Checked);
         node.core.audit.record_own("restart", None, format!("by the local user {}", request.user));
         let mut config = node.reload.latest.lock().take().expect("the start has set it");
-        node.hand_over().await;
+        let data = config.node.data.clone();
+        node.hand_over(data.clone()).await;
         self.requests = None;
         let mesh_address = node.addresses.mesh;
         self.retired.spawn(node.retire(config.machine.overlap_timeout, self.stopping.clone()));
@@ -201,10 +215,9 @@ impl Process {
         };
         // The retired node keeps its own certificates.
         config.front.managed = Arc::new(Managed::new(config.front.managed.suffices()));
-        let data = config.node.data.clone();
         match self.start(config, &successor.sockets).await {
             Ok(node) => {
-                self.requests = Requests::listen(&data);
+                self.listen(&node, data);
                 self.report_ready(&node);
                 request.refuse(&error);
                 Ok(Some(node))

@@ -1,13 +1,14 @@
 //! The two ends of a node: it stops, or it hands over to another process and finishes its responses beside that one.
 
-use std::{io, time::Duration};
+use std::{io, path::PathBuf, time::Duration};
 
-use futures_util::future::OptionFuture;
+use futures_util::{FutureExt, future::OptionFuture};
 use starling_base::{listen::PassedSocket, tasks::spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Running, core::Core, listeners::Sockets};
+use crate::restart::writes;
 
 /// Each log gets this long to be flushed at shutdown.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,18 +65,22 @@ impl Running {
 
     /// Gives up all that only one process can have: the node's place in the mesh, its ports and its data directory.
     /// [`retire`](Self::retire) must follow.
-    pub(super) async fn hand_over(&mut self) {
+    pub(super) async fn hand_over(&mut self, data: PathBuf) {
         tracing::info!("handing over to a new process");
         self.withdraw().await;
         // From here on a purge waits in the listener for the next process.
         self.stop_admin.cancel();
         let _ = (&mut self.admin).await;
         let core = &self.core;
+        let tasks = core.response_tasks.clone();
+        core.edge.pass_writes_on(Box::new(move |urls| {
+            tasks.spawn(writes::send(data.clone(), urls)).map(drop).boxed()
+        }));
+        core.edge.flush_writes().await;
         core.leave_mesh().await;
         self.overlap.begin();
         self.stop_front.cancel();
         sleep(SHORT_REQUESTS).await;
-        self.routing.end();
         core.stop_background();
         let mesh = async {
             self.analytics.clone().close().await;
@@ -83,6 +88,8 @@ impl Running {
         };
         tokio::join!(mesh, core.flush_logs());
         core.store.hand_over().await;
+        core.trust.fence(0);
+        self.routing.end();
         core.tasks.close();
         if timeout(TASKS_TIMEOUT, core.tasks.wait()).await.is_err() {
             tracing::warn!(tasks = core.tasks.len(), "background tasks have not ended before the hand-over");
@@ -117,7 +124,7 @@ impl Running {
         tracing::info!("the former process has finished its responses");
     }
 
-    /// Moves the traffic and the vote away, while the node still serves.
+    /// Moves the traffic, the vote and pushed content away, while the node still serves.
     async fn withdraw(&mut self) {
         // The copies would keep the listeners open.
         self.sockets = Sockets::default();
@@ -127,12 +134,12 @@ impl Running {
         let resign = OptionFuture::from(core.mesh.as_ref().map(|mesh| mesh.replication.group.resign()));
         tokio::join!(self.routing.leave(), resign);
         core.ending.send_replace(true);
+        core.buckets.hand_over().await;
     }
 }
 
 impl Core {
     async fn leave_mesh(&self) {
-        self.buckets.hand_over().await;
         self.telemetry.step_down();
         self.purges.close().await;
         if let Some(mesh) = &self.mesh {

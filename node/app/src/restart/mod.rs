@@ -6,16 +6,19 @@
 //! | gives up the mesh and the store, and sends each `socket`, then `start` | opens them: `started` |
 //! | names it to the service manager: `main` | speaks for the service |
 //!
-//! The new process may say `failed` at any step. The next release must understand these messages, and those of a request.
+//! The new process may say `failed` at any step. The next release must understand these messages, and those of a request and of [`writes`].
 
 mod channel;
 mod inheritance;
 mod request;
 mod successor;
+pub(crate) mod writes;
 
-use std::net::SocketAddr;
+use std::{io, net::SocketAddr, os::unix::fs::MetadataExt, path::Path};
 
 use serde::{Deserialize, Serialize};
+use socket2::{Domain, SockAddr, Socket, Type};
+use tokio::net::UnixListener;
 
 pub use self::{
     inheritance::Inheritance,
@@ -32,6 +35,7 @@ const ROLE: &str = "_STARLING_RESTART";
 /// adopts an orphan.
 const DETACH: &str = "detach";
 const TAKE_OVER: &str = "take-over";
+const BACKLOG: i32 = 128;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
@@ -52,6 +56,20 @@ fn own_command(role: &str) -> std::process::Command {
     command
 }
 
+/// A name in the abstract namespace of unix(7), which leaves no file behind. All paths of a directory lead to one name. Anybody can
+/// use it, so each side must check the other's user.
+fn address_of(data: &Path, purpose: &str) -> io::Result<SockAddr> {
+    let dir = data.metadata()?;
+    SockAddr::unix(format!("\0starling-{purpose}-{}-{}", dir.dev(), dir.ino()))
+}
+
+fn listen(data: &Path, purpose: &str, kind: Type) -> io::Result<UnixListener> {
+    let socket = Socket::new(Domain::UNIX, kind.nonblocking(), None)?;
+    socket.bind(&address_of(data, purpose)?)?;
+    socket.listen(BACKLOG)?;
+    UnixListener::from_std(socket.into())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -62,7 +80,14 @@ mod tests {
     fn the_messages_between_two_releases_keep_their_form() {
         let (address, cause) = (([127, 0, 0, 1], 80).into(), || "why".to_owned());
         assert_eq!(
-            json!([Checked { pid: 7 }, Socket { address }, Start, Started, Main, Failed { cause: cause() }]),
+            json!([
+                Checked { pid: 7 },
+                Message::Socket { address },
+                Start,
+                Started,
+                Main,
+                Failed { cause: cause() }
+            ]),
             json!([
                 { "step": "checked", "pid": 7 },
                 { "step": "socket", "address": "127.0.0.1:80" },
@@ -72,6 +97,8 @@ mod tests {
                 { "step": "failed", "cause": "why" },
             ])
         );
+        let written = starling_edge::WrittenUrl { service: "site".to_owned(), url: "a/b".to_owned() };
+        assert_eq!(json!(written), json!({ "service": "site", "url": "a/b" }));
         assert_eq!(
             json!([Progress::Checked, Progress::Done { pid: 7 }, Progress::Failed { cause: cause() }]),
             json!([{ "step": "checked" }, { "step": "done", "pid": 7 }, { "step": "failed", "cause": "why" }])

@@ -1,7 +1,4 @@
-//! The way from `starling restart` to the node of a data directory.
-//!
-//! The node listens in the abstract namespace of unix(7), so a package's scripts need no token and no file stays behind. Anybody can
-//! use such a name, so each side checks the other's user.
+//! The way from `starling restart` to the node of a data directory. It needs no token, so a package's scripts can take it.
 
 use std::{
     io::{self, ErrorKind},
@@ -16,13 +13,13 @@ use nix::{
     unistd::geteuid,
 };
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, SockAddr, Socket, Type};
-use tokio::io::{Interest, unix::AsyncFd};
+use socket2::{Domain, Socket, Type};
+use tokio::net::UnixListener;
 
-use super::channel::Channel;
+use super::{address_of, channel::Channel, listen};
 
 const ROOT: u32 = 0;
-const BACKLOG: i32 = 16;
+const PURPOSE: &str = "restart";
 /// The pause when the process is out of files.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// It covers a slow withdrawal of routes, and the hand-over of pushed content.
@@ -37,7 +34,7 @@ pub enum Progress {
     Failed { cause: String },
 }
 
-pub(crate) struct Requests(AsyncFd<Socket>);
+pub(crate) struct Requests(UnixListener);
 
 pub(crate) struct Request {
     pub user: u32,
@@ -47,13 +44,7 @@ pub(crate) struct Request {
 impl Requests {
     /// The node also runs without it.
     pub fn listen(data: &Path) -> Option<Self> {
-        let listen = || {
-            let socket = Socket::new(Domain::UNIX, Type::SEQPACKET.nonblocking(), None)?;
-            socket.bind(&address_of(data)?)?;
-            socket.listen(BACKLOG)?;
-            AsyncFd::new(socket)
-        };
-        listen()
+        listen(data, PURPOSE, Type::SEQPACKET)
             .inspect_err(|error| tracing::warn!(%error, "`starling restart` cannot reach this node"))
             .ok()
             .map(Self)
@@ -62,9 +53,9 @@ impl Requests {
     /// It is cancel safe.
     pub async fn next(&self) -> Request {
         loop {
-            let accepted = self.0.async_io(Interest::READABLE, Socket::accept).await;
+            let accepted = self.0.accept().await.and_then(|(stream, _)| stream.into_std()).map(Socket::from);
             match accepted
-                .and_then(|(socket, _)| Ok(Request { user: user_of(&socket)?, channel: Channel(socket) }))
+                .and_then(|socket| Ok(Request { user: user_of(&socket)?, channel: Channel(socket) }))
             {
                 Ok(request) if [ROOT, geteuid().as_raw()].contains(&request.user) => return request,
                 Ok(request) => {
@@ -94,7 +85,7 @@ impl Request {
 /// Asks the node to restart, and returns its reports. `None` means that no node there takes such a request.
 pub fn ask(data: &Path) -> anyhow::Result<Option<impl FnMut() -> anyhow::Result<Progress> + use<>>> {
     let socket = Socket::new(Domain::UNIX, Type::SEQPACKET, None)?;
-    match address_of(data).and_then(|address| socket.connect(&address)) {
+    match address_of(data, PURPOSE).and_then(|address| socket.connect(&address)) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
             return Ok(None);
         }
@@ -111,12 +102,6 @@ pub fn ask(data: &Path) -> anyhow::Result<Option<impl FnMut() -> anyhow::Result<
         let report = channel.receive(Some(STEP_TIMEOUT));
         Ok(report.context("the node has not answered: it may be stopping, or restarting already")?.0)
     }))
-}
-
-/// All paths of a directory lead to one name.
-fn address_of(data: &Path) -> io::Result<SockAddr> {
-    let dir = data.metadata()?;
-    SockAddr::unix(format!("\0starling-restart-{}-{}", dir.dev(), dir.ino()))
 }
 
 fn user_of(socket: &Socket) -> io::Result<u32> {

@@ -43,6 +43,13 @@ impl PassedSocket {
         let _ = SockRef::from(&self.socket).shutdown(Shutdown::Both);
     }
 
+    /// Whether it holds the UDP port of one of these addresses, but at another address.
+    pub fn blocks_udp(&self, wanted: &[SocketAddr]) -> bool {
+        self.is(Type::DGRAM)
+            && !wanted.contains(&self.address)
+            && wanted.iter().any(|address| address.port() == self.address.port())
+    }
+
     fn is(&self, kind: Type) -> bool {
         SockRef::from(&self.socket).r#type().is_ok_and(|own| own == kind)
     }

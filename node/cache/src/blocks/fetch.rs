@@ -104,7 +104,7 @@ impl Refill {
         Arc::new(Self {
             cache: Arc::clone(cache),
             service: Arc::clone(&ask.service),
-            requester: ask.requester.clone(),
+            requester: Requester { is_refill: true, ..ask.requester.clone() },
             is_for_blocks: ask.purpose() == Purpose::Blocks,
             has_failed: AtomicBool::new(false),
             request: Arc::clone(&ask.request),

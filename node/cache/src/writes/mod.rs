@@ -24,5 +24,5 @@ pub(crate) mod spread;
 pub use self::{
     marks::WrittenUrl,
     notice::METHOD,
-    spread::{Write, Writes},
+    spread::{PassOn, Write, Writes},
 };

@@ -1,7 +1,12 @@
 //! Notes the writes of this node and of others, and spreads its own in batches.
 
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use starling_base::{clock::Clock, trust::Trust};
 use starling_cluster::purges::Purges;
@@ -24,6 +29,8 @@ use super::{
 };
 use crate::{background::Background, mesh::Mesh, metrics::WriteCounters};
 
+/// The longest that a writer waits for a process that is starting.
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A batch with this much text leaves at once.
 const BATCH_BYTES: usize = 32 << 10;
 /// The pause between two batches grows with the mesh, since every node receives those of all others.
@@ -37,6 +44,9 @@ const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// times it knows exactly.
 const SPREAD_MS: u64 = 2_000;
 
+/// Sends written URLs to another process. They arrive also if the future is dropped.
+pub type PassOn = Box<dyn Fn(Vec<WrittenUrl>) -> BoxFuture<'static, ()> + Send + Sync>;
+
 pub struct Writes {
     store: Store,
     clock: Clock,
@@ -47,6 +57,8 @@ pub struct Writes {
     /// `None` on a standalone node.
     notifier: Option<Notifier>,
     log: Arc<WriteLog>,
+    /// It is set when a hand-over begins.
+    pub successor: OnceLock<PassOn>,
     pub counters: Arc<WriteCounters>,
 }
 
@@ -106,6 +118,7 @@ impl Writes {
             batches_in_flight: Semaphore::new(BATCHES_IN_FLIGHT_MAX),
             notifier: mesh.map(|mesh| Notifier { mesh, trust, counters: Arc::clone(&counters) }),
             log: Arc::new(log),
+            successor: OnceLock::new(),
             counters,
         }
     }
@@ -174,6 +187,13 @@ impl Writes {
     ///
     /// It waits for the nodes of this region if the writer may look at the result. A beacon or an API call does not.
     pub async fn invalidate(self: &Arc<Self>, write: Write) {
+        if let Some(pass_on) = self.successor.get() {
+            let passed = pass_on(write.urls.clone());
+            if self.store.is_handed_over() {
+                let _ = timeout(SUCCESSOR_WAIT_MAX, passed).await;
+                return;
+            }
+        }
         let (sender, noted) = oneshot::channel();
         let writes = Arc::clone(self);
         // The origin has acted, so a client that leaves must not cancel this.

@@ -32,6 +32,10 @@ impl Hub {
         let mut peers = self.nearest_peers();
         peers.sort_by_key(|peer| Some(*peer) != holder);
         peers.truncate(GUESSES_MAX + usize::from(holder.is_some()));
+        if self.0.parts.stop.is_cancelled() {
+            // After a restart, the agents hold the process that has taken over this node's port.
+            peers.push(self.0.parts.identity.id);
+        }
         let attempts = peers.into_iter().map(|peer| self.open_at(peer, connector, wanted)).collect();
         first_success(attempts).await.map_err(|errors| errors.into_iter().max().unwrap_or_default())
     }
@@ -108,7 +112,11 @@ impl Hub {
     }
 
     async fn greet_peer(&self, peer: NodeId, hello: &Hello) -> Option<Tls> {
-        let addresses = self.0.directory.borrow().for_peers.get(&peer)?.clone();
+        let addresses = if peer == self.0.parts.identity.id {
+            self.0.parts.public.borrow().https.clone()
+        } else {
+            self.0.directory.borrow().for_peers.get(&peer)?.clone()
+        };
         let attempts =
             addresses.into_iter().map(|at| wire::within(DIAL_TIMEOUT, self.dial_peer(peer, at))).collect();
         match first_success(attempts).await {

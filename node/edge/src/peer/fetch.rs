@@ -157,6 +157,7 @@ async fn respond(
         request_id,
         span,
         is_prefill: facts.is_prefill,
+        is_refill: false,
     };
     let sent = facts.sent.map(|sent| Arc::new(sent.into()));
     let known = facts.known.and_then(|known| Known::of_peer(known, arrived_ms));

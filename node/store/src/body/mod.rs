@@ -379,6 +379,11 @@ impl Body {
         WeakBody { id: self.id(), shared: Arc::downgrade(&self.0) }
     }
 
+    /// Whether a fill runs whose bytes cannot be fetched again.
+    pub(super) fn has_irreplaceable_fill(&self) -> bool {
+        self.with_extents(|extents| extents.is_irreplaceable && extents.is_arriving()).unwrap_or_default()
+    }
+
     pub(super) fn has_readers(&self) -> bool {
         self.0.readers.load(Relaxed) > 0
     }

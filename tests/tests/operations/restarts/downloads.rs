@@ -41,7 +41,7 @@ impl Download {
     pub async fn begin(node: &Node, ca: Option<&TestCa>, version: usize, path: &str, body: &Bytes) -> Self {
         let stream = match (version, ca) {
             (3, Some(ca)) => {
-                let client = H3Client::connect(ca, node.https(), Site::HOST).await.unwrap();
+                let client = H3Client::connect_patiently(ca, node.https(), Site::HOST).await.unwrap();
                 let mut stream = client.open(&Site::get(path)).await.unwrap();
                 stream.finish().unwrap();
                 assert_eq!(stream.read_head().await.unwrap().status, 200);

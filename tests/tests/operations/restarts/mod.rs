@@ -12,8 +12,8 @@ use nix::{
 };
 use serde_json::json;
 use starling_tests::{
-    H3Client, Load, Mesh, Node, NodeBuilder, Output, Reply, Site, TestCa, TestOrigin, binary, content,
-    starling, until,
+    H3Client, Load, Mesh, Node, NodeBuilder, Output, Reply, Request, Sidecar, Site, TestCa, TestOrigin,
+    binary, content, starling, until,
 };
 use tempfile::TempDir;
 
@@ -141,10 +141,6 @@ async fn every_download_survives(store: impl Fn(&Scene) -> String) {
     let (mut chat, mut downloads) = (Chat::open(&node).await, Vec::new());
     for numbers in [0..9, 9..18] {
         downloads.extend(join_all(numbers.map(|number| scene.download(&node, number))).await);
-        for download in &mut downloads {
-            // An idle QUIC client gives up after 30 seconds.
-            download.read_to((1 + scene.successors.len()) << 19).await.unwrap();
-        }
         scene.restart(&node).await;
         chat.expect_echo().await;
     }
@@ -258,6 +254,10 @@ async fn downloads_through_owners_and_shields_survive_the_restart_of_every_node(
     }
     for node in mesh.running() {
         scene.restart(node).await;
+        for download in &mut downloads {
+            // A peer gives up a body that stalls for a minute.
+            download.read_to(scene.successors.len() << 21).await.unwrap();
+        }
         mesh.settled().await;
         mesh.led("eu", 3).await;
         let purge = ["purge", &Site::url("/1k/1"), "--timeout", "30s", "--admin", &node.admin_url()];
@@ -266,6 +266,53 @@ async fn downloads_through_owners_and_shields_survive_the_restart_of_every_node(
     }
     expect_whole(downloads, Duration::ZERO).await;
     join_all(mesh.running().map(|node| ended(node.pid()))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_ends_in_the_former_process_invalidates_the_cache_of_the_new_one() {
+    let mut scene = Scene::new().await;
+    let node = scene.node("").start().await;
+    let mut writer = node.connect().await;
+    let put = Request::new("PUT", "/plain/1").body("new").encode(Site::HOST);
+    let (begun, rest) = put.split_at(put.len() - 1);
+    writer.write(begun).await.unwrap();
+    node.send(Site::get("/plain/1")).await;
+    scene.restart(&node).await;
+    assert!(node.send(Site::get("/plain/1")).await.is_hit());
+    scene.origin.answer(|_| Reply::cacheable("new"));
+    writer.write(rest).await.unwrap();
+    writer.read_response("PUT").await.unwrap().expect_status(200);
+    assert_eq!(node.send(Site::get("/plain/1")).await.text(), "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_former_process_fetches_further_ranges_from_a_connector_and_a_strict_bucket() {
+    let mut scene = Scene::new().await;
+    let sources = "['connector://office']\nfreshness = 'strict'\nbucket = {}";
+    scene.config = scene.config.replace(&format!("['{}']", scene.origin.url()), sources);
+    let node = scene.node("").start().await;
+    let run = async |words: &[&str]| {
+        let output = starling(&[words, &["--service", "site", "--admin", &node.admin_url()]].concat()).await;
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stdout
+    };
+    let public = tempfile::tempdir().unwrap();
+    fs::write(public.path().join("pushed.bin"), &scene.body).unwrap();
+    run(&["push", public.path().to_str().unwrap()]).await;
+    let token = run(&["connectors", "create", "office"]).await;
+    let _agent = Sidecar::start(&["connect", token.trim(), "--to", &scene.origin.url()]);
+    node.metric_is("starling_connector_sessions", &[("connector", "office")], 1.0).await;
+
+    let mut downloads = Vec::new();
+    for path in ["/pushed.bin", "/long/file/1"] {
+        // No response stays open behind a cached range.
+        node.send(Site::get(path).header("range", "bytes=0-6000000")).await.expect_status(206);
+        downloads.push(Download::begin(&node, None, 2, path, &scene.body).await);
+    }
+    assert_eq!(scene.try_restart(&node).await.code, Some(0));
+    let asked_before = scene.origin.count("/long/file/1");
+    expect_whole(downloads, Duration::ZERO).await;
+    assert!(scene.origin.count("/long/file/1") > asked_before);
 }
 
 mod long {
