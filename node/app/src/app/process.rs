@@ -117,7 +117,9 @@ impl Process {
     }
 
     async fn start(&self, mut config: Config, sockets: &[PassedSocket]) -> anyhow::Result<Running> {
+        let services = config.take_services();
         let latest = config.clone();
+        config.services = services;
         let started = (self.sources.clone(), Applied::new(&config));
         let limits = &mut config.front.limits;
         limits.connections_max = open_files::raise(limits.connections_max);
@@ -193,7 +195,7 @@ impl Process {
         };
         request.tell(&Progress::Checked);
         node.core.audit.record_own("restart", None, format!("by the local user {}", request.user));
-        let mut config = node.reload.latest.lock().take().expect("the start has set it");
+        let mut config = node.reload.config_in_effect().expect("the start has set it");
         let data = config.node.data.clone();
         node.hand_over(data.clone()).await;
         self.requests = None;

@@ -42,7 +42,7 @@ pub struct Reload {
     store: Store,
     pub(crate) settings: Settings,
     pub applied: Arc<Applied>,
-    /// The configuration in effect, with which a process goes on after a failed restart.
+    /// The configuration in effect, without its services, which may be many.
     pub(super) latest: Mutex<Option<Config>>,
     /// It covers the tasks that a reload starts.
     tasks: Supervisor,
@@ -114,6 +114,12 @@ impl Reload {
         }
     }
 
+    /// The configuration with which a process goes on after a failed restart.
+    pub(super) fn config_in_effect(&self) -> Option<Config> {
+        let latest = self.latest.lock().clone()?;
+        Some(Config { services: self.services.settings(), ..latest })
+    }
+
     /// Reloads on a blocking thread, and reports the result to the log and the service manager.
     pub async fn run(self: Arc<Self>) -> Result<Vec<String>, String> {
         service_manager::reloading();
@@ -159,10 +165,10 @@ impl Reload {
         changes.into_iter().for_each(|change| change());
         self.acme.retry();
         let Some(mut config) = config else { return Ok(Vec::new()) };
+        let (pending, services) = (self.applied.update(&config), config.take_services());
         if let Some(latest) = &mut *self.latest.lock() {
             *latest = in_effect(latest, &config);
         }
-        let (pending, services) = (self.applied.update(&config), config.take_services());
         self.store.set_volumes(&config.disks.volumes);
         let digest = config.services_digest;
         let mut notes = self.settings.reload(config);

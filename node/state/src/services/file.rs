@@ -20,6 +20,11 @@ impl FileServices {
         self.registry.lock().file().keys().cloned().collect()
     }
 
+    #[doc(hidden)]
+    pub fn settings(&self) -> Vec<ServiceSettings> {
+        self.registry.lock().file().values().map(|settings| ServiceSettings::clone(settings)).collect()
+    }
+
     /// Explains each of the file's services that the mesh has deleted, or else each that it has redefined.
     pub fn overridden(&self, is_deleted: bool) -> Vec<String> {
         let what = if is_deleted { "deleted" } else { "set" };
