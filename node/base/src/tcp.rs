@@ -1,6 +1,8 @@
 //! What the kernel knows of a TCP connection, and settings of its buffer and rate.
 
 use std::{
+    os::fd::{AsFd, BorrowedFd},
+    panic::catch_unwind,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
@@ -18,6 +20,7 @@ const NEAR: Duration = Duration::from_millis(2);
 const LOCAL: Duration = Duration::from_micros(500);
 
 static IS_CONGESTION_CHOSEN: AtomicBool = AtomicBool::new(false);
+static IS_INFO_SHORT: AtomicBool = AtomicBool::new(false);
 
 mod options {
     use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
@@ -45,7 +48,7 @@ pub struct Info {
 }
 
 pub fn info(socket: &TcpStream) -> Option<Info> {
-    let words = getsockopt(socket, options::TcpInfo).ok()?;
+    let words = read_info(socket.as_fd())?;
     let [_state, _congestion, repetitions, probes] = words[0].to_ne_bytes();
     Some(Info {
         segment_bytes: words[4],
@@ -58,6 +61,15 @@ pub fn info(socket: &TcpStream) -> Option<Info> {
         since_acknowledgement: Duration::from_millis(words[14].into()),
         congestion_window_bytes: u64::from(words[20]) * u64::from(words[4]),
     })
+}
+
+/// QEMU's user mode returns only the first word, and `nix` then panics. The node works without these figures, and asks no more.
+fn read_info(socket: BorrowedFd<'_>) -> Option<[u32; 40]> {
+    if IS_INFO_SHORT.load(Relaxed) {
+        return None;
+    }
+    let read = catch_unwind(|| getsockopt(&socket, options::TcpInfo));
+    read.inspect_err(|_| IS_INFO_SHORT.store(true, Relaxed)).ok()?.ok()
 }
 
 /// Keeps the kernel from growing the receive buffer of a connection that needs no large window. A paused download would fill
