@@ -1,13 +1,15 @@
 //! What the kernel knows of a TCP connection, and settings of its buffer and rate.
 
 use std::{
-    os::fd::{AsFd, BorrowedFd},
-    panic::catch_unwind,
+    os::fd::AsRawFd,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
-use nix::sys::socket::{getsockopt, setsockopt, sockopt::RcvBuf};
+use nix::{
+    libc,
+    sys::socket::{setsockopt, sockopt::RcvBuf},
+};
 use socket2::SockRef;
 use starling_proto::AddressClass;
 use tokio::net::TcpStream;
@@ -20,12 +22,10 @@ const NEAR: Duration = Duration::from_millis(2);
 const LOCAL: Duration = Duration::from_micros(500);
 
 static IS_CONGESTION_CHOSEN: AtomicBool = AtomicBool::new(false);
-static IS_INFO_SHORT: AtomicBool = AtomicBool::new(false);
 
 mod options {
-    use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
+    use nix::{libc, setsockopt_impl, sockopt_impl};
 
-    sockopt_impl!(TcpInfo, GetOnly, libc::IPPROTO_TCP, libc::TCP_INFO, [u32; 40]);
     sockopt_impl!(MaxPacingRate, SetOnly, libc::SOL_SOCKET, libc::SO_MAX_PACING_RATE, u32);
 }
 
@@ -48,7 +48,7 @@ pub struct Info {
 }
 
 pub fn info(socket: &TcpStream) -> Option<Info> {
-    let words = read_info(socket.as_fd())?;
+    let words = read_info(socket)?;
     let [_state, _congestion, repetitions, probes] = words[0].to_ne_bytes();
     Some(Info {
         segment_bytes: words[4],
@@ -63,13 +63,16 @@ pub fn info(socket: &TcpStream) -> Option<Info> {
     })
 }
 
-/// QEMU's user mode returns only the first word, and `nix` then panics. The node works without these figures, and asks no more.
-fn read_info(socket: BorrowedFd<'_>) -> Option<[u32; 40]> {
-    if IS_INFO_SHORT.load(Relaxed) {
-        return None;
-    }
-    let read = catch_unwind(|| getsockopt(&socket, options::TcpInfo));
-    read.inspect_err(|_| IS_INFO_SHORT.store(true, Relaxed)).ok()?.ok()
+/// `None` also where the system returns fewer fields, as QEMU's user mode does.
+fn read_info(socket: &TcpStream) -> Option<[u32; 40]> {
+    let mut words = [0; 40];
+    let wanted = size_of_val(&words) as libc::socklen_t;
+    let (start, mut bytes) = (words.as_mut_ptr().cast(), wanted);
+    #[expect(unsafe_code, reason = "the wrapper of `nix` panics on a short answer")]
+    // SAFETY: The kernel writes at most `bytes` at `start`, and any bits are valid words.
+    let result =
+        unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, start, &mut bytes) };
+    (result == 0 && bytes == wanted).then_some(words)
 }
 
 /// Keeps the kernel from growing the receive buffer of a connection that needs no large window. A paused download would fill
