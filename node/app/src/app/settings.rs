@@ -58,6 +58,8 @@ use crate::{
 const RETRY: Duration = Duration::from_secs(2);
 /// The longest pause between two looks at the downloads.
 const DOWNLOAD_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// Two nodes that keep failing thus stay below MaxMind's 30 downloads a day.
+const FAILED_DOWNLOAD_PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
 
 /// A cheap handle.
 #[derive(Clone)]
@@ -297,7 +299,7 @@ impl Settings {
             let source = sources.borrow_and_update().clone();
             files.reset(&source);
             let rounds = async {
-                let mut backoff = Backoff::new(RETRY, DOWNLOAD_PAUSE_MAX).with_factor(4);
+                let mut backoff = Backoff::new(RETRY, FAILED_DOWNLOAD_PAUSE_MAX).with_factor(4);
                 loop {
                     let mut errors = Vec::new();
                     for (index, url) in source.urls.iter().enumerate() {

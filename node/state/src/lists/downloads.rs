@@ -132,7 +132,7 @@ pub(super) fn open(file: &Path, mark: &str) -> Option<(File, Edition)> {
 pub(super) async fn download(url: &str, file: PathBuf) -> Result<(), FetchError> {
     tracing::info!(file = %file.display(), "the node downloads a GeoIP file");
     let fetched = tokio::time::timeout(TIMEOUT, fetch_latest(url)).await;
-    let body = fetched.map_err(|_| FetchError::io("it takes too long"))??;
+    let body = fetched.map_err(|_| FetchError::unusable("it takes too long"))??;
     replace(file, mark_of(url), body, unix_ms()).await
 }
 
@@ -160,7 +160,10 @@ pub(super) async fn replace(
         static TURN: Mutex<()> = Mutex::new(());
         let _turn = TURN.lock();
         let new = file.with_extension("new");
-        let written = store(body, &new, downloaded_ms).map_err(FetchError::io);
+        let written = store(body, &new, downloaded_ms).map_err(|error| match error.raw_os_error() {
+            Some(_) => FetchError::io(error),
+            None => FetchError::unusable(format!("its archive is damaged: {error}")),
+        });
         let stored = written.and_then(|()| install(&new, &file, &mark));
         stored.inspect_err(|_| drop(fs::remove_file(new)))
     });
@@ -210,6 +213,15 @@ fn unpack(mut input: impl BufRead, out: &mut File) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_damaged_archive_is_the_servers_failure_and_a_bad_disk_is_not() {
+        let data = tempfile::tempdir().unwrap();
+        let keep = |file| replace(data.path().join(file), String::new(), vec![0x1f, 0x8b, 8], 0);
+        assert!(matches!(keep("0.mmdb").await, Err(FetchError::Unusable(_))));
+        fs::write(data.path().join("file"), "").unwrap();
+        assert!(matches!(keep("file/0.mmdb").await, Err(FetchError::Io(_))));
+    }
 
     #[test]
     fn a_url_names_this_month_and_then_the_one_before() {

@@ -17,7 +17,7 @@ const REDIRECTS_MAX: usize = 5;
 pub(super) enum FetchError {
     #[error("it answers {0}")]
     Status(StatusCode),
-    /// The server has sent something else than was wanted.
+    /// The server has sent something else than was wanted, or only a part. A vendor counts that as a download.
     #[error("{0}")]
     Unusable(String),
     /// The network or the disk has failed, so another node may fare better.
@@ -28,6 +28,10 @@ pub(super) enum FetchError {
 impl FetchError {
     pub fn io(error: impl ToString) -> Self {
         Self::Io(error.to_string())
+    }
+
+    pub fn unusable(error: impl ToString) -> Self {
+        Self::Unusable(error.to_string())
     }
 }
 
@@ -109,7 +113,7 @@ pub(super) async fn fetch(url: &str, bytes_max: usize) -> Result<Vec<u8>, FetchE
         }
         let mut body = Vec::new();
         while let Some(chunk) = response.body.next().await {
-            body.extend_from_slice(&chunk.map_err(FetchError::io)?);
+            body.extend_from_slice(&chunk.map_err(FetchError::unusable)?);
             if body.len() > bytes_max {
                 return Err(FetchError::Unusable(format!("it exceeds {} MiB", bytes_max >> 20)));
             }
