@@ -3,7 +3,8 @@ name: release
 
 on:
   push:
-    tags: ["v*"]
+    # Each release becomes `latest`, also for apt, so a tag such as v0.3.0-rc1 publishes nothing.
+    tags: ["v*", "!v*-*"]
 
 permissions: {}
 
