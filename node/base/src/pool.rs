@@ -25,6 +25,7 @@ pub enum Class {
     /// Short looks at an original, which must not wait behind codecs.
     Originals,
     Codecs,
+    Compression,
 }
 
 /// Why a job got no turn.
@@ -52,7 +53,7 @@ struct Lane {
 }
 
 /// In the order of [`Class`].
-static LANES: LazyLock<[Lane; 4]> = LazyLock::new(|| {
+static LANES: LazyLock<[Lane; 5]> = LazyLock::new(|| {
     let cores = crate::machine::cores();
     let lane = |name, threads_max: usize, waiting_max, is_background| Lane {
         name,
@@ -68,6 +69,7 @@ static LANES: LazyLock<[Lane; 4]> = LazyLock::new(|| {
         lane("passwords", cores / 8, 64, false),
         lane("originals", cores, 4_096, true),
         lane("codecs", cores / 2, 4_096, true),
+        lane("compression", 1, 64, true),
     ]
 });
 

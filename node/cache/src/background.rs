@@ -7,6 +7,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 #[derive(Clone, Default)]
 pub struct Background {
     pub(crate) tasks: TaskTracker,
+    draining: CancellationToken,
     stop: CancellationToken,
 }
 
@@ -21,8 +22,14 @@ impl Background {
         });
     }
 
+    /// Starts work that a shutdown does not wait for.
+    pub(crate) fn spawn_optional(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.draining.clone().run_until_cancelled_owned(Box::pin(work)));
+    }
+
     /// Waits up to `limit` for the running tasks, and then cancels the rest.
     pub async fn drain(&self, limit: Duration) {
+        self.draining.cancel();
         self.tasks.close();
         if tokio::time::timeout(limit, self.tasks.wait()).await.is_err() {
             tracing::warn!(fills = self.tasks.len(), "the shutdown cancelled running fills");

@@ -12,15 +12,18 @@ use futures_util::{
     FutureExt, TryStreamExt,
     stream::{self, BoxStream, StreamExt},
 };
-use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, HeaderName};
 use starling_base::{
     handler::{BodyError, ClientBody},
     memory::{Lease, Use, budget},
 };
-use starling_proto::cache::{
-    encoding::{self, Coding, CompressionRules},
-    key::split_query,
-    packed::Lines,
+use starling_proto::{
+    FieldList,
+    cache::{
+        encoding::{self, Coding, CompressionRules},
+        key::split_query,
+        packed::Lines,
+    },
 };
 use starling_service::{service::Service, settings::CompressionSettings};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -48,6 +51,22 @@ pub fn is_compressible(service: &Service, status: u16, headers: &impl Lines, byt
         && !is_template(headers)
 }
 
+/// Whether a response in the origin's gzip is a text that the node would have compressed.
+pub(crate) fn is_gzipped_text(service: &Service, fields: &FieldList, bytes: Option<u64>) -> bool {
+    let CompressionSettings { enabled, bytes_min, bytes_max, ref types } = service.settings.compression;
+    enabled
+        && encoding::encoded_as(fields) == Some(Coding::Gzip)
+        && fields.all("content-encoding").count() == 1
+        && CompressionRules { bytes_min, bytes_max, types }.want(first_word(fields, &CONTENT_TYPE), bytes)
+        && !encoding::is_no_transform(fields)
+        && !is_template(fields)
+}
+
+/// A field's value without its parameters.
+fn first_word<'a>(fields: &'a impl Lines, name: &'a HeaderName) -> &'a [u8] {
+    fields.first(name).unwrap_or_default().split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii()
+}
+
 /// Whether a response is a file that is saved, so that its checksum covers its coding.
 pub(crate) fn is_download(target: &str, fields: &impl Lines) -> bool {
     const ENDINGS: [&str; 6] = ["gz", "tgz", "svgz", "br", "zst", "tzst"];
@@ -62,15 +81,11 @@ pub(crate) fn is_download(target: &str, fields: &impl Lines) -> bool {
         "zstd",
         "x-brotli",
     ];
-    let first_word = |name| {
-        let value = fields.first(name).unwrap_or_default();
-        value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii().to_ascii_lowercase()
-    };
     let ending = split_query(target).0.rsplit_once('.').unwrap_or_default().1;
-    let media_type = first_word(&CONTENT_TYPE);
+    let media_type = first_word(fields, &CONTENT_TYPE).to_ascii_lowercase();
     ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known))
         || SUBTYPES.iter().any(|known| media_type.strip_prefix(b"application/") == Some(known.as_bytes()))
-        || first_word(&CONTENT_DISPOSITION) == b"attachment"
+        || first_word(fields, &CONTENT_DISPOSITION).eq_ignore_ascii_case(b"attachment")
 }
 
 /// Undoes the `Content-Encoding` of a body. `None` if the node cannot.
@@ -134,11 +149,18 @@ fn encoder_bytes(coding: Coding) -> u64 {
 
 /// Compression is optional, so it leaves room for other bodies. The large encoders give way first.
 pub(crate) fn has_room_for(coding: Coding) -> bool {
-    let budget = budget();
     let quarters = if coding == Coding::Gzip { 3 } else { 2 };
-    let fits = coding == Coding::Identity
-        || budget.used_bytes(Use::Bodies) + encoder_bytes(coding)
-            <= budget.allowed_bytes(Use::Bodies) / 4 * quarters;
+    coding == Coding::Identity || fits_into_quarters(encoder_bytes(coding), quarters)
+}
+
+/// The memory of a large encoder, if there is room.
+pub(crate) fn lease_for_encoder(bytes: u64) -> Option<Lease> {
+    fits_into_quarters(bytes, 2).then(|| budget().charge(Use::Bodies, bytes))
+}
+
+fn fits_into_quarters(bytes: u64, quarters: u64) -> bool {
+    let budget = budget();
+    let fits = budget.used_bytes(Use::Bodies) + bytes <= budget.allowed_bytes(Use::Bodies) / 4 * quarters;
     if !fits {
         budget.note_refusal(Use::Bodies);
     }

@@ -13,6 +13,9 @@ use starling_service::{RoutedRequest, synthetic::Synthetic};
 /// nothing about what the client gets.
 pub const TEMPLATE: &str = "starling-esi";
 
+/// The field of a stored sibling that cannot be compressed better. No client gets it.
+pub const BEST_FORM: &str = "starling-best-form";
+
 /// A response on its way to a client.
 pub struct Delivery {
     pub status: StatusCode,
@@ -48,7 +51,8 @@ impl Delivery {
 
     /// Replaces the stored fields by those of a compressed sibling.
     pub(crate) fn use_sibling(&mut self, sibling: &StoredHead, request: &RoutedRequest, now: UnixMs) {
-        self.fields = client_fields(sibling.headers.iter(), request);
+        let lines = sibling.headers.iter().filter(|(name, _)| *name != BEST_FORM.as_bytes());
+        self.fields = client_fields(lines, request);
         self.fields.set_number("age", sibling.age_ms(now) / 1_000);
     }
 }

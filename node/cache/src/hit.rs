@@ -9,7 +9,6 @@
 use std::{ops::Range, sync::Arc};
 
 use futures_util::stream::{self, StreamExt};
-use http::Method;
 use starling_base::handler::ClientBody;
 use starling_outcomes::cache_result::{CacheResult, Outcome};
 use starling_proto::{
@@ -27,8 +26,9 @@ use starling_store::{Body, CachedHead, Object, Packed, Variants};
 use crate::{
     delivery::{Delivery, client_fields},
     exchange::Exchange,
+    recompression::Text,
     selection::{Chosen, Content, Form, Stored},
-    siblings,
+    siblings::{self, Wish},
 };
 
 /// A longer part is read slice by slice, so that a slow client holds little memory.
@@ -101,7 +101,11 @@ impl Exchange<'_> {
         let total = body.len() as u64;
         let mut response = Delivery::stored(&head.times, fields, CacheResult::new(Outcome::Hit), now);
         let stored = Stored { head: &head.times, total: Some(total), body: None };
-        match self.select(&mut response, stored, Form::Client, now, |_| self.without_sibling())?.content {
+        let find_sibling = |wish| {
+            self.count_text(wish, &head.times, packed.body_id(), now);
+            self.without_sibling(wish)
+        };
+        match self.select(&mut response, stored, Form::Client, now, find_sibling)?.content {
             Content::None => {}
             Content::Part(part) if part.end - part.start == total => response.body = ClientBody::full(body),
             Content::Part(part) => {
@@ -132,10 +136,15 @@ impl Exchange<'_> {
             CacheResult::new(Outcome::Hit),
             now,
         );
-        let find_sibling = |coding| match siblings::among(variants, stored, coding) {
-            Some(sibling) if sibling.body.is_whole() => Ok(Some(&**sibling)),
-            Some(_) => Err(Declined::Other),
-            None => self.without_sibling(),
+        let find_sibling = |wish| {
+            if !siblings::has_best(variants, stored) {
+                self.count_text(wish, &stored.head, stored.body.id(), now);
+            }
+            match siblings::smallest(variants, stored, wish) {
+                Some(sibling) if sibling.body.is_whole() => Ok(Some(&**sibling)),
+                Some(_) => Err(Declined::Other),
+                None => self.without_sibling(wish),
+            }
         };
         let Chosen { sibling, content } =
             self.select(&mut response, Stored::of(stored), Form::Client, now, find_sibling)?;
@@ -155,9 +164,21 @@ impl Exchange<'_> {
         Ok(Hit::new(response, &stored.head, Some(stored), now))
     }
 
-    /// A HEAD does without the copy in its coding, since nobody would read that.
-    fn without_sibling<'o>(&self) -> Result<Option<&'o Object>, Declined> {
-        if self.request.method == Method::HEAD { Ok(None) } else { Err(Declined::Uncompressed) }
+    fn without_sibling<'o>(&self, wish: Wish) -> Result<Option<&'o Object>, Declined> {
+        if wish.needs_sibling(&self.request.method) { Err(Declined::Uncompressed) } else { Ok(None) }
+    }
+
+    /// Counts a hit of a text that lacks its best form, if the client would take that.
+    fn count_text(&self, wish: Wish, head: &StoredHead, body_id: u64, now: UnixMs) {
+        if wish.takes(Coding::Brotli) {
+            let bytes_max = self.service.settings.compression.bytes_max;
+            self.cache.recompression.count_hit(Text {
+                key: self.key.key,
+                body_id,
+                ttl_ms: head.ttl_ms(now),
+                bytes_max,
+            });
+        }
     }
 
     fn may_serve(&self, stored: &StoredHead, purged: Purged, trust: Trust, now: UnixMs) -> bool {

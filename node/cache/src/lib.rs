@@ -20,6 +20,7 @@ mod mesh;
 mod metrics;
 mod peers;
 mod query;
+mod recompression;
 mod reply;
 mod selection;
 mod sharing;

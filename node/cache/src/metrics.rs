@@ -1,4 +1,4 @@
-//! The counters of fetches between nodes, and of writes.
+//! The counters of fetches between nodes, of writes and of compression.
 
 use starling_base::metrics::counters;
 use starling_outcomes::upstream_kind::UpstreamKind;
@@ -40,6 +40,15 @@ counters! {
     }
     /// Times that a service had more unlogged writes than this node can remember, and so revalidated its objects here.
     counter starling_write_overflows_total { overflows }
+}
+
+counters! {
+    pub struct RecompressionCounters {}
+
+    /// [Popular texts](compression.md) whose best form was `stored`, was `deferred` until further hits, or that are `unfit` for one.
+    counter starling_recompressions_total {
+        stored(result = "stored"), deferred(result = "deferred"), unfit(result = "unfit"),
+    }
 }
 
 impl UpstreamCounters {

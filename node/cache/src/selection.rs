@@ -2,7 +2,7 @@
 //!
 //! This only decides, and edits the head. The caller supplies the bytes, from memory or by waiting for them.
 
-use std::ops::{Deref, Range};
+use std::ops::{ControlFlow, Deref, Range};
 
 use http::{HeaderValue, Method, StatusCode};
 use starling_proto::{
@@ -19,9 +19,10 @@ use starling_proto::{
 use starling_store::{Body, Object};
 
 use crate::{
-    coding::{OFFERED, is_compressible, is_download},
+    coding::{OFFERED, is_compressible, is_download, is_gzipped_text},
     delivery::{Delivery, is_template},
     exchange::Exchange,
+    siblings::Wish,
 };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -77,7 +78,7 @@ impl<'a> Stored<'a> {
 impl Exchange<'_> {
     /// Turns `response`, which has the stored status and fields, into the head that the request gets, and chooses its content.
     ///
-    /// `find_sibling` returns the copy in the client's coding, or `None` to go on without one. After its error, `response` is
+    /// `find_sibling` returns a copy that the client takes, or `None` to go on without one. After its error, `response` is
     /// unchanged.
     #[inline(always)]
     pub(crate) fn select<S: Deref<Target = Object>, E>(
@@ -86,18 +87,19 @@ impl Exchange<'_> {
         stored: Stored<'_>,
         form: Form,
         now: UnixMs,
-        find_sibling: impl FnOnce(Coding) -> Result<Option<S>, E>,
+        find_sibling: impl FnOnce(Wish) -> Result<Option<S>, E>,
     ) -> Result<Chosen<S>, E> {
-        let coding = match form {
-            Form::Client => self.negotiate(response, stored.total, stored.head.response_ms),
-            Form::Stored { .. } => {
-                self.meets_conditions_of_cache(response, stored.head).then_some(Coding::Identity)
+        let negotiated = match form {
+            Form::Client => self.negotiate(response, stored),
+            Form::Stored { .. } if self.meets_conditions_of_cache(response, stored.head) => {
+                ControlFlow::Continue(None)
             }
+            Form::Stored { .. } => ControlFlow::Break(()),
         };
-        let sibling = match coding {
-            None => return Ok(Chosen { sibling: None, content: Content::None }),
-            Some(Coding::Identity) => None,
-            Some(coding) => find_sibling(coding)?,
+        let sibling = match negotiated {
+            ControlFlow::Break(()) => return Ok(Chosen { sibling: None, content: Content::None }),
+            ControlFlow::Continue(None) => None,
+            ControlFlow::Continue(Some(wish)) => find_sibling(wish)?,
         };
 
         let mut source = stored;
@@ -132,22 +134,42 @@ impl Exchange<'_> {
         self.coding_to_undo(stored).is_none() || !encoding::is_no_transform(stored)
     }
 
-    /// Chooses the coding for a stored body of `total` bytes, whose response arrived at `response_ms`. Returns `None` if
-    /// a precondition has turned the response into a 304 or a 412.
-    fn negotiate(&self, response: &mut Delivery, total: Option<u64>, response_ms: UnixMs) -> Option<Coding> {
-        let is_offered = is_compressible(self.service, response.status.as_u16(), &response.fields, total);
-        // A range is cut from identity bytes only.
-        let may_encode = is_offered && !self.request.fields.has("range");
-        let coding = if may_encode { self.accepted().best(&OFFERED) } else { Coding::Identity };
-        let meets = self.apply_preconditions(response, response_ms);
-        if is_offered && response.status == StatusCode::NOT_MODIFIED {
-            // The client holds the sibling, whose ETag is weak.
-            encoding::mark_encoded(&mut response.fields, coding);
-            response.fields.remove("content-encoding");
-        } else if is_offered && meets && (coding == Coding::Identity || self.request.method == Method::HEAD) {
-            encoding::vary_by_coding(&mut response.fields);
+    /// The client's wish for a response that the origin has not compressed; `None` if it wants that as it is.
+    pub(crate) fn wish(&self) -> Option<Wish> {
+        let (accepted, asked) = (self.accepted(), &self.request.fields);
+        let first = accepted.best(&OFFERED);
+        // A range is cut from the origin's bytes only.
+        (first != Coding::Identity && !asked.has("range")).then(|| {
+            let has_weights = asked.all("accept-encoding").any(|line| line.contains(&b';'));
+            Wish { first, equals: (!has_weights).then_some(accepted), is_source_encoded: false }
+        })
+    }
+
+    /// Finds out which siblings may stand for a stored response. Breaks if a precondition has turned it into a 304 or a 412.
+    fn negotiate(&self, response: &mut Delivery, stored: Stored<'_>) -> ControlFlow<(), Option<Wish>> {
+        let (status, fields) = (response.status, &response.fields);
+        let is_offered = is_compressible(self.service, status.as_u16(), fields, stored.total);
+        let is_source_encoded = !is_offered
+            && status == StatusCode::OK
+            && is_gzipped_text(self.service, fields, stored.total)
+            && !self.keeps_coding(fields);
+        let wish = if is_offered || is_source_encoded { self.wish() } else { None };
+
+        if self.apply_preconditions(response, stored.head.response_ms) {
+            if is_offered && (wish.is_none() || self.request.method == Method::HEAD) {
+                encoding::vary_by_coding(&mut response.fields);
+            }
+            return ControlFlow::Continue(wish.map(|wish| Wish { is_source_encoded, ..wish }));
         }
-        meets.then_some(coding)
+        // Only its tag shows whether a client holds the origin's gzip or a sibling.
+        let may_hold_sibling = is_offered
+            || (is_source_encoded && precondition::lists_weakened(&self.request.fields, "if-none-match"));
+        if may_hold_sibling && response.status == StatusCode::NOT_MODIFIED {
+            // The ETag of a sibling is weak.
+            encoding::mark_encoded(&mut response.fields, wish.map_or(Coding::Identity, |wish| wish.first));
+            response.fields.remove("content-encoding");
+        }
+        ControlFlow::Break(())
     }
 
     /// Returns whether the request meets its preconditions. If not, the response becomes a 304 or a 412.

@@ -20,6 +20,7 @@ impl Collector for Edge {
         counters.expose(out);
         self.0.node.derived.counters.expose(out);
         self.0.node.pacer.counters.expose(out);
+        self.0.node.cache.recompression.counters.expose(out);
         self.0.node.cache.writes.counters.expose(out);
         let requests = Outcome::ALL.map(|outcome| (outcome.as_str(), counters.requests_with(&[outcome])));
         let body_bytes =

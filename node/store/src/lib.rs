@@ -303,6 +303,12 @@ impl Store {
         }
     }
 
+    /// Whether a commit of this object would displace no variant but the one that it replaces.
+    #[doc(hidden)]
+    pub fn has_room_beside_variants(&self, object: &Arc<Object>) -> bool {
+        self.0.tiers.has_room_beside_variants(object)
+    }
+
     /// Replaces an object's head after a 304, keeping the body. Returns `None` if the object was removed or replaced
     /// meanwhile.
     pub async fn freshen(&self, old: &Arc<Object>, head: StoredHead, stamp: Stamp) -> Option<Arc<Object>> {

@@ -164,7 +164,8 @@ impl Packed {
         self.body.len() as u64
     }
 
-    pub(super) fn body_id(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn body_id(&self) -> u64 {
         self.body_id
     }
 

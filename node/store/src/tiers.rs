@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use starling_base::per_core::{PerCore, Sharded};
 use starling_proto::{
     Key,
+    cache::encoding::Coding,
     purge::{Stamp, Versions},
     ring::Hop,
 };
@@ -291,7 +292,9 @@ impl Tiers {
                 continue;
             }
             other.set_dropped();
-            if other.body.id() != object.body.id() {
+            // Nobody could fetch the rest of a compressed sibling for its readers, so it is left to eviction.
+            let is_needed = other.coding != Coding::Identity && other.body.has_readers();
+            if other.body.id() != object.body.id() && !is_needed {
                 self.forget_slices(&other.body);
             }
         }
@@ -309,6 +312,16 @@ impl Tiers {
             last.map(|last| objects.remove(last));
         };
         self.memory.put_head(object.key, CachedHead::Ready(Arc::new(variants)));
+    }
+
+    /// Whether [`Self::put`] would keep all variants that an object of known length does not supersede.
+    pub fn has_room_beside_variants(self: &Arc<Self>, object: &Arc<Object>) -> bool {
+        let mut objects = self.peek(&object.key).map_or_else(Vec::new, |variants| variants.objects.clone());
+        objects.retain(|other| !other.is_superseded_by(object));
+        objects.push(object.clone());
+        let coming = object.body.total().unwrap_or_default().min(self.settings.slice_bytes.into());
+        objects.len() <= self.settings.variants_max
+            && Variants::new(objects).weight() + coming <= self.memory.entry_bytes_max()
     }
 
     /// Reweighs a key's variants after a body became final, and packs them if possible.

@@ -41,7 +41,8 @@ const PATHS: &[&str] = &[
 ];
 /// A request has one of the values of each field, or none.
 const FIELDS: &[(&str, &[&str])] = &[
-    ("accept-encoding", &["gzip, deflate, br, zstd", "gzip", "br;q=0.5, identity"]),
+    // With Brotli, the form would change at a moment of its own.
+    ("accept-encoding", &["gzip, deflate, zstd", "gzip", "br;q=0.5, identity"]),
     ("accept-language", &["de", "fr"]),
     ("origin", &["https://a.test", "https://b.test"]),
     ("x-device", &["phone"]),

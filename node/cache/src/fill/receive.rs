@@ -24,6 +24,7 @@ use crate::{
     blocks::joining,
     collapse::{FetchOutcome, InFlightFetch, Unstored, UpstreamStatus},
     reply::Reply,
+    siblings,
     upstream::Upstream,
 };
 
@@ -133,7 +134,7 @@ impl Fill {
                 None
             }
             Ok(head) => {
-                let object = self.cache.store.freshen(old, head, Arc::clone(&reply.stamp)).await?;
+                let object = Box::pin(siblings::freshen(&self.cache.store, old, head, &reply.stamp)).await?;
                 if self.forget_if_outdated(&object, reply, inflight).await {
                     return None;
                 }

@@ -6,8 +6,11 @@ use starling_outcomes::cache_result::Outcome;
 use starling_proto::{NodeId, cache::reuse::FetchReason, purge::Purged};
 use starling_store::Object;
 
-use super::state::{Query, Step};
-use crate::{ask::Ask, coding::OFFERED, collapse::Part, fill::state::FillResult, siblings, state::Cache};
+use super::{
+    encode::{self, Unmade},
+    state::{Query, Step},
+};
+use crate::{ask::Ask, collapse::Part, fill::state::FillResult, state::Cache};
 
 /// The owner compresses a body up to this length for its peers.
 const COMPRESSED_BYTES_MAX: u64 = 512 << 10;
@@ -45,11 +48,11 @@ impl Cache {
     pub async fn compress(self: Arc<Self>, mut ask: Ask) {
         let mut query = Query::new(&self, &mut ask);
         let Some(object) = query.find_servable().await else { return };
-        let coding = query.exchange().accepted().best(&OFFERED);
         if object.body.total().is_some_and(|total| total <= COMPRESSED_BYTES_MAX)
-            && siblings::find(query.exchange(), &object, coding).is_err()
+            && let Some(wish) = query.exchange().wish()
+            && let Err(Unmade(coding)) = encode::find(query.exchange(), &object, wish)
         {
-            siblings::make(&self, &object, coding, query.refill(None)).await;
+            encode::make(&self, &object, coding, query.refill(None)).await;
         }
     }
 }

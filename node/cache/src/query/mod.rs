@@ -28,6 +28,7 @@
 
 mod as_sent;
 mod chores;
+mod encode;
 mod evaluate;
 mod fetch;
 mod get;

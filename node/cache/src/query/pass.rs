@@ -29,6 +29,7 @@ use crate::{
     collapse::UpstreamStatus,
     gate::Gate,
     reply::{Reply, content_length},
+    siblings,
     source::{Errand, SourceRequest},
     upstream::UpstreamRequest,
 };
@@ -147,7 +148,7 @@ impl Query<'_> {
             // The next GET revalidates the copy, and can confirm it.
             Ok(head) if self.needs_confirmation(&head) => {}
             Ok(head) => {
-                store.freshen(object, head, Arc::clone(&reply.stamp)).await;
+                Box::pin(siblings::freshen(store, object, head, &reply.stamp)).await;
             }
             Err(reason) if reason.is_of_request() => {}
             Err(_) => store.remove(object).await,

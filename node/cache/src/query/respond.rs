@@ -16,7 +16,10 @@ use starling_proto::cache::{
 };
 use starling_store::Object;
 
-use super::state::Query;
+use super::{
+    encode::{self, Unmade},
+    state::Query,
+};
 use crate::{
     ask::Want,
     blocks::{fetch::Refill, reader::FillingReader},
@@ -26,7 +29,6 @@ use crate::{
     got::Selection,
     hit,
     selection::{Content, Form, Stored},
-    siblings::{self, Unmade},
 };
 
 /// The gaps of this many pieces of a multipart body, every second of which is a range, are fetched side by side.
@@ -55,12 +57,12 @@ impl Query<'_> {
         }
 
         let stored = Stored::of(&object);
-        let find = |coding| siblings::find(exchange, &object, coding);
+        let find = |wish| encode::find(exchange, &object, wish);
         let chosen = match exchange.select(&mut response, stored, form, now, find) {
             Ok(chosen) => chosen,
             Err(Unmade(coding)) => {
                 let refill = self.refill(gate.for_gaps(self.ask));
-                let made = Box::pin(siblings::make(self.cache, &object, coding, refill)).await;
+                let made = Box::pin(encode::make(self.cache, &object, coding, refill)).await;
                 let Ok(chosen) =
                     exchange.select(&mut response, stored, form, now, |_| Ok::<_, Infallible>(Some(made)));
                 chosen

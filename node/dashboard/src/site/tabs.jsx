@@ -260,7 +260,7 @@ function Caching({ site }) {
         <Section
           site={site}
           title="Compression"
-          help="reference/caching.html#variants-and-compression"
+          help="reference/compression.html"
           path="compression"
           names={['enabled']}
           about="The nodes compress text that the origin sends uncompressed."

@@ -61,7 +61,8 @@ async fn both_paths_answer_alike() {
     for (name, _, is_short) in &pages {
         let path = format!("/{name}");
         assert!(short(&world, &path, None).is_none(), "nothing is stored");
-        for codings in [None, Some("gzip, deflate, br, zstd"), Some("identity"), Some("gzip;q=0")] {
+        // With Brotli, the form would change at a moment of its own.
+        for codings in [None, Some("gzip, deflate, zstd"), Some("identity"), Some("gzip;q=0")] {
             // The second request gets the object that the first created.
             long(&world, &path, codings).await;
             long(&world, &path, codings).await;

@@ -143,7 +143,7 @@ starling_proto::settings! {
         bypass: bool = boolean().default(false),
         /// Requests with these methods only read, so they are [cached by their body](caching.md#post-and-options).
         cache_methods: Vec<Method> = choice(&[("POST", &Method::POST), ("OPTIONS", &Method::OPTIONS)]).map(Method::clone).list().since(3),
-        /// Whether the node [undoes the origin's `Content-Encoding`](caching.md#variants-and-compression) for a client that does not accept it.
+        /// Whether the node [undoes the origin's `Content-Encoding`](compression.md#what-the-origin-has-compressed) for a client that does not accept it.
         decode: Option<bool> = boolean().optional().shown("unless the response is a download").since(3),
         /// `false` keeps the response out of the cache. The condition may read the response.
         store: bool = boolean().default(true).since(2),

@@ -43,7 +43,8 @@ async fn both_paths_send_the_same_bytes() {
     let mut hits = 0;
     for (number, head) in heads.iter().enumerate() {
         let mut client = node.connect().await;
-        for codings in ["identity", "gzip, br"] {
+        // With Brotli, the form would change at a moment of its own.
+        for codings in ["identity", "gzip, zstd"] {
             let plain = || Request::get(&format!("/{number}")).header("accept-encoding", codings);
             let general = || plain().header("starling-debug", "1");
             ask(&mut client, plain()).await;

@@ -8,6 +8,7 @@ mod fast_path;
 mod growth;
 mod lifetimes;
 mod origins;
+mod popular_text;
 mod purge;
 mod repair;
 mod reuse;

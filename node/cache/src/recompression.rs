@@ -1,0 +1,238 @@
+//! Gives popular text a [sibling](crate::siblings) in Brotli's best quality, which is a hundred times slower to make than the others.
+//!
+//! One text is compressed at a time. A text that finds the queue full starts to count its hits again, so the most popular get in first.
+
+use std::{sync::Arc, time::Duration};
+
+use brotli::enc::BrotliEncoderParams;
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, stream};
+use starling_base::{machine, memory::Lease, pool::Class};
+use starling_proto::{
+    Key,
+    cache::encoding::{self, Coding},
+};
+use starling_store::{Object, Store};
+use tokio::{
+    sync::{Mutex, Semaphore},
+    time::{Instant, sleep_until},
+};
+
+use crate::{
+    background::Background,
+    coding::{decoded, lease_for_encoder},
+    metrics::RecompressionCounters,
+    siblings::{self, Effort},
+};
+
+/// A text is popular after this many hits of clients that accept Brotli.
+const HITS_MIN: u8 = 4;
+/// The hits of this many texts are counted.
+const COUNTED_MAX: usize = 16_384;
+const WAITING_MAX: usize = 128;
+/// A text that expires sooner may be gone before the work pays.
+const TTL_MS_MIN: i64 = 10_000;
+/// A text of this length takes about half a minute.
+const TEXT_BYTES_MAX: u64 = 16 << 20;
+
+/// Over time, the work gets one part in so many of the cores.
+const PARTS_OF_CORES: u32 = 20;
+/// The work may use up at once what it would get in this time, as after a release of the site.
+const ADVANCE: Duration = Duration::from_secs(120);
+
+/// A stored response that has had a hit, and lacks the best form.
+pub(crate) struct Text {
+    pub key: Key,
+    pub body_id: u64,
+    pub ttl_ms: i64,
+    /// The service's limit, which a body that the origin has compressed may turn out to exceed.
+    pub bytes_max: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Demand {
+    Hits(u8),
+    /// It waits, is being compressed, or is unfit.
+    Taken,
+}
+
+enum Skipped {
+    /// It may succeed after further hits.
+    Deferred,
+    Unfit,
+}
+
+pub struct Recompression {
+    pub counters: RecompressionCounters,
+    store: Store,
+    background: Background,
+    /// By the id of the body, which outlasts a revalidation.
+    demand: quick_cache::sync::Cache<u64, Demand>,
+    places: Arc<Semaphore>,
+    /// The running job holds the lock.
+    budget: Mutex<CpuBudget>,
+}
+
+impl Recompression {
+    pub(crate) fn new(store: Store, background: Background) -> Arc<Self> {
+        Arc::new(Self {
+            counters: RecompressionCounters::default(),
+            store,
+            background,
+            demand: quick_cache::sync::Cache::new(COUNTED_MAX),
+            places: Arc::new(Semaphore::new(WAITING_MAX)),
+            budget: Mutex::new(CpuBudget::new(machine::cores())),
+        })
+    }
+
+    pub(crate) fn count_hit(self: &Arc<Self>, text: Text) {
+        if text.ttl_ms < TTL_MS_MIN {
+            return;
+        }
+        match self.demand.get(&text.body_id).unwrap_or(Demand::Hits(0)) {
+            Demand::Hits(hits) if hits + 1 < HITS_MIN => {
+                self.demand.insert(text.body_id, Demand::Hits(hits + 1))
+            }
+            Demand::Hits(_) => self.queue(text),
+            Demand::Taken => {}
+        }
+    }
+
+    #[cold]
+    fn queue(self: &Arc<Self>, text: Text) {
+        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+            return self.conclude(&text, Err(Skipped::Deferred));
+        };
+        self.demand.insert(text.body_id, Demand::Taken);
+        let this = Arc::clone(self);
+        self.background.spawn_optional(async move {
+            let mut budget = this.budget.lock().await;
+            let result = budget.spend(this.recompress(&text)).await;
+            this.conclude(&text, result);
+            drop(place);
+        });
+    }
+
+    fn conclude(&self, text: &Text, result: Result<(), Skipped>) {
+        match result {
+            Ok(()) => self.counters.stored.increment(),
+            Err(Skipped::Deferred) => self.counters.deferred.increment(),
+            Err(Skipped::Unfit) => return self.counters.unfit.increment(),
+        }
+        self.demand.remove(&text.body_id);
+    }
+
+    async fn recompress(&self, text: &Text) -> Result<(), Skipped> {
+        let bytes_max = text.bytes_max.min(TEXT_BYTES_MAX);
+        let source = self.source_of(text)?;
+        let coding = encoding::encoded_as(&source.head.headers).unwrap_or_default();
+        let (stored, _lease) = read(&source, bytes_max).await?;
+        let turn = Class::Compression.turn(Instant::now() + ADVANCE).await.map_err(|_| Skipped::Deferred)?;
+        let job = move || compress(&decode(stored, coding, bytes_max)?);
+        let body = turn.run(job).await.ok_or(Skipped::Unfit)??;
+
+        // The response may have been purged, replaced or revalidated meanwhile.
+        let source = self.source_of(text)?;
+        let total = body.len() as u64;
+        let (sibling, mut writer) =
+            siblings::begin(&self.store, &source, Coding::Brotli, Effort::Best, Some(total));
+        // A variant that it displaced would cost the origin a request.
+        if !self.store.has_room_beside_variants(&sibling) {
+            return Err(Skipped::Unfit);
+        }
+        self.store.commit(&sibling).await;
+        writer.push(body).await.map_err(|_| Skipped::Unfit)?;
+        writer.finish().await.map_err(|_| Skipped::Unfit)
+    }
+
+    /// The response as it is stored now, if it still lacks the best form.
+    fn source_of(&self, text: &Text) -> Result<Arc<Object>, Skipped> {
+        let variants = self.store.peek(&text.key).ok_or(Skipped::Deferred)?;
+        let source = variants.objects.iter().find(|object| object.body.id() == text.body_id);
+        source.filter(|source| !siblings::has_best(&variants, source)).cloned().ok_or(Skipped::Deferred)
+    }
+}
+
+/// Counts the time on the clock, so the work gets even less of a busy machine.
+struct CpuBudget {
+    cores: u32,
+    /// When the work so far will have been earned.
+    earned_at: Instant,
+}
+
+impl CpuBudget {
+    fn new(cores: usize) -> Self {
+        Self { cores: cores.max(1) as u32, earned_at: Instant::now() }
+    }
+
+    async fn spend<T>(&mut self, work: impl Future<Output = T>) -> T {
+        if self.earned_at > Instant::now() + ADVANCE {
+            sleep_until(self.earned_at - ADVANCE).await;
+        }
+        let begun = Instant::now();
+        let result = work.await;
+        self.earned_at = self.earned_at.max(begun) + begun.elapsed() * PARTS_OF_CORES / self.cores;
+        result
+    }
+}
+
+/// Reads what is stored, and fetches nothing.
+async fn read(source: &Object, bytes_max: u64) -> Result<(Vec<Bytes>, Lease), Skipped> {
+    let total = source.body.total().filter(|total| *total <= bytes_max).ok_or(Skipped::Unfit)?;
+    let lease = lease_for_encoder(total).ok_or(Skipped::Deferred)?;
+    let (mut reader, mut chunks) = (source.body.reader(0..total), Vec::new());
+    while let Some(chunk) = reader.next().await.map_err(|_| Skipped::Deferred)? {
+        chunks.push(chunk);
+    }
+    Ok((chunks, lease))
+}
+
+fn decode(stored: Vec<Bytes>, coding: Coding, bytes_max: u64) -> Result<Vec<u8>, Skipped> {
+    let stored = stream::iter(stored).map(Ok).boxed();
+    let mut chunks = decoded(Some(coding.as_str().as_bytes()), stored).expect("the coding is known");
+    let mut text = Vec::new();
+    while let Some(chunk) = chunks.next().now_or_never().expect("all input is in memory") {
+        text.extend_from_slice(&chunk.map_err(|_| Skipped::Unfit)?);
+        if text.len() as u64 > bytes_max {
+            return Err(Skipped::Unfit);
+        }
+    }
+    Ok(text)
+}
+
+fn compress(mut text: &[u8]) -> Result<Bytes, Skipped> {
+    // A window that just holds the text saves memory, also in the client. Its last 16 bytes are unusable (RFC 7932 section 9.1).
+    let window_bits = (text.len() + 16).next_power_of_two().ilog2().clamp(16, 24);
+    let _lease = lease_for_encoder((16 << 20) + (16 << window_bits)).ok_or(Skipped::Deferred)?;
+    let settings = BrotliEncoderParams {
+        quality: 11,
+        lgwin: window_bits.cast_signed(),
+        size_hint: text.len(),
+        ..Default::default()
+    };
+    let mut body = Vec::new();
+    brotli::BrotliCompress(&mut text, &mut body, &settings).map_err(|_| Skipped::Unfit)?;
+    Ok(body.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn endless_work_gets_a_twentieth_of_the_cores_and_an_advance() {
+        for (cores, seconds) in [(1, 186), (2, 372), (8, 1_488), (64, 3_600)] {
+            let mut budget = CpuBudget::new(cores);
+            // An idle day earns no more than the advance.
+            sleep(Duration::from_secs(86_400)).await;
+            let (begun, mut worked) = (Instant::now(), 0_u64);
+            while begun.elapsed() < Duration::from_secs(3_600) {
+                budget.spend(sleep(Duration::from_secs(1))).await;
+                worked += 1;
+            }
+            assert!(worked.abs_diff(seconds) <= 1, "{cores} cores: {worked} s");
+        }
+    }
+}
