@@ -33,10 +33,22 @@ const CLUSTER_BYTES: u64 = 12_000;
 const QUEUE_DELAY_MIN: Duration = Duration::from_millis(4);
 /// Slow start is this much slower while a queue builds, so that it overshoots less (RFC 9406 section 4.2).
 const GROWTH_DIVISOR: u64 = 4;
+/// In a window up to this size, a late acknowledgement was most likely held back by the receiver.
+const SMALL_WINDOW_BYTES: u64 = 192_000;
+/// 32 packets, as in Google's QUIC. The ten of RFC 9002 cost a page's style sheet a second round trip.
+const VISITORS_FIRST_WINDOW_BYTES: u64 = 32 * 1_200;
 
 /// The argument for `quinn::TransportConfig::congestion_controller_factory`.
 pub fn controller() -> Arc<dyn ControllerFactory + Send + Sync> {
     Arc::new(Factory(Arc::default()))
+}
+
+/// The same with a larger first window, since most connections of visitors are short. `quinn` spreads it over the round trip.
+#[doc(hidden)]
+pub fn controller_for_visitors() -> Arc<dyn ControllerFactory + Send + Sync> {
+    let mut config = CubicConfig::default();
+    config.initial_window(VISITORS_FIRST_WINDOW_BYTES);
+    Arc::new(Factory(Arc::new(config)))
 }
 
 struct Factory(Arc<CubicConfig>);
@@ -76,8 +88,7 @@ impl Controller for TolerantCubic {
             unchanged => unchanged,
         };
         self.excess_loss = self.excess_loss.saturating_sub(bytes / DELIVERED_PER_LOST);
-        // In a small window, a late acknowledgement was most likely held back by the receiver.
-        let is_slowed = is_late && self.window() > 16 * self.initial_window();
+        let is_slowed = is_late && self.window() > SMALL_WINDOW_BYTES;
         // Cubic uses the number of bytes only in slow start.
         let growth = if is_slowed { bytes / GROWTH_DIVISOR } else { bytes };
         self.cubic.on_ack(now, sent, growth, app_limited, rtt);

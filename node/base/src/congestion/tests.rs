@@ -64,6 +64,21 @@ fn short_responses_and_short_paths_are_as_fast_as_with_cubic() {
 }
 
 #[test]
+fn the_first_window_of_visitors_saves_time_unless_the_queue_is_tiny() {
+    // The last two queues hold ten packets.
+    for (mbit, queue_ms, gain_min) in
+        [(50, 20, 1.3), (5, 100, 1.3), (1, 400, 0.9), (5, 20, 0.7), (1, 100, 0.4)]
+    {
+        for bytes in [30_000, 100_000] {
+            let path = Path { mbit, queue_ms, ..NARROW };
+            let [larger, usual] =
+                [controller_for_visitors(), controller()].map(|algorithm| path.carry(&[algorithm], bytes));
+            assert!(larger.rate > gain_min * usual.rate, "{path:?}: {larger:?} against {usual:?}");
+        }
+    }
+}
+
+#[test]
 fn marks_and_outages_are_never_excused() {
     for (is_persistent, lost_bytes, shrinks) in [(false, 1200, false), (false, 0, true), (true, 1200, true)] {
         let now = Instant::now();

@@ -147,7 +147,7 @@ fn transport(limits: &Limits) -> TransportConfig {
     let silence = IdleTimeout::try_from(limits.idle_timeout.max(SILENCE_MAX)).ok();
     let mut transport = TransportConfig::default();
     transport
-        .congestion_controller_factory(congestion::controller())
+        .congestion_controller_factory(congestion::controller_for_visitors())
         .max_idle_timeout(silence)
         .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_max))
         .max_concurrent_uni_streams(VarInt::from_u32(CONTROL_STREAMS_MAX))
