@@ -5,16 +5,19 @@ use std::{
     ffi::{CString, OsString},
     fs,
     os::unix::fs::MetadataExt,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
+use anyhow::Context;
 use clap::{Args, FromArgMatches};
 use nix::unistd::{Gid, Uid, User, getegid, geteuid, getgrouplist, getgroups, setegid, seteuid, setgroups};
+use starling_admin::admin::Finding;
 use starling_app::{
-    config::{self, PACKAGED_FILE, Sources, flags::NodeOptions},
-    doctor,
+    config::{self, Override, PACKAGED_FILE, Sources, flags::NodeOptions},
+    doctor::Preflight,
+    join::Membership,
 };
-use starling_base::{output::complain, text};
+use starling_base::{memory::patterns, output::complain, text};
 
 /// The `WorkingDirectory` of the package's unit, which systemd gives to the unit's user.
 const SERVICE_DIR: &str = "/var/lib/starling";
@@ -103,28 +106,87 @@ fn groups_of(user: Uid) -> Option<Vec<Gid>> {
     getgrouplist(&CString::new(user.name).ok()?, user.gid).ok()
 }
 
-/// Fails with the reasons why a node with this file would not start here, and prints the warnings.
-pub(super) fn preflight(file: &Path) -> anyhow::Result<()> {
+/// Returns what would keep a node with this file from starting or working well, as the machine is or after an enrolment.
+pub(super) fn preflight(file: &Path, enrolment: Option<Enrolment<'_>>) -> anyhow::Result<Vec<Finding>> {
     enter_directory(file);
     let sources = sources(file);
-    let read = || {
-        let config = config::load(&sources)?;
-        let findings = doctor::preflight_files(&config);
-        anyhow::Ok((config, findings))
+    let begun = match enrolment {
+        Some(enrolment) => as_owner(enrolment.data, || enrolment.check_files(sources)),
+        None if is_service(file) => as_owner(Path::new(SERVICE_DIR), || check_files(&sources)),
+        None => check_files(&sources),
     };
-    let (config, mut findings) =
-        if is_service(file) { as_owner(Path::new(SERVICE_DIR), read)? } else { read()? };
-    // Only root can name the program that holds a port.
-    findings.extend(doctor::unusable_addresses(&config));
+    Ok(begun?.finish())
+}
+
+/// Prints the notes of the configuration, and begins its preflight.
+fn check_files(sources: &Sources) -> anyhow::Result<Preflight> {
+    let config = config::load(sources)?;
     for note in &config.notes {
         complain(format_args!("starling: note: {note}"));
     }
-    doctor::ensure_no_failure(findings)
+    Ok(Preflight::begin(&config))
+}
+
+/// What `cluster create` or `join` is about to write.
+pub(super) struct Enrolment<'a> {
+    pub data: &'a Path,
+    /// The member's configuration.
+    pub text: &'a str,
+    /// What errors call that text.
+    pub name: &'a str,
+    pub enrol: &'a dyn Fn(&Membership) -> anyhow::Result<()>,
+}
+
+impl Enrolment<'_> {
+    /// Begins the preflight with a membership in a scratch directory.
+    fn check_files(&self, mut sources: Sources) -> anyhow::Result<Preflight> {
+        let scratch = ScratchDir::create(self.data)?;
+        (self.enrol)(&Membership::of(&scratch.0))?;
+
+        let data = Override { flag: "--data".to_owned(), values: vec![scratch.0.display().to_string()] };
+        sources.flags.insert("node.data".to_owned(), data);
+        let config = patterns::accepted(|| config::parse(self.name, self.text, &sources))?;
+        Ok(Preflight::begin_before_joining(&config, self.data))
+    }
+}
+
+/// A directory that is removed with this value, because it holds keys.
+struct ScratchDir(PathBuf);
+
+impl ScratchDir {
+    fn create(data: &Path) -> anyhow::Result<Self> {
+        let dir = data.join("preflight");
+        // A command that was killed may have left it.
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir_all(&dir).with_context(|| format!("{} cannot be written", data.display()))?;
+        Ok(Self(dir))
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.0) {
+            complain(format_args!("starling: note: {} cannot be removed: {error}", self.0.display()));
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_enrolment_that_fails_leaves_no_file() {
+        fn enrol(membership: &Membership) -> anyhow::Result<()> {
+            membership.next_key("a")?;
+            anyhow::bail!("the disk is full")
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let enrolment = Enrolment { data: dir.path(), text: "", name: "", enrol: &enrol };
+        let error = preflight(&dir.path().join("node.toml"), Some(enrolment)).unwrap_err();
+        assert_eq!(error.to_string(), "the disk is full");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
 
     #[test]
     fn a_variable_may_be_quoted_continued_and_repeated() {

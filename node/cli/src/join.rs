@@ -11,15 +11,15 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::unistd::geteuid;
+use starling_admin::admin::Severity;
 use starling_app::{
-    config::{self, Given, Override, PACKAGED_FILE},
+    config::{self, Given, PACKAGED_FILE},
     doctor,
     join::{self, Fixed, Member, Membership, Request, Unanswered, config_file},
 };
 use starling_base::{
     clock::unix_ms,
     identity,
-    memory::patterns,
     output::{causes, complain, print_line},
     text,
 };
@@ -173,7 +173,8 @@ impl Machine {
             }
             membership.store(&member, self.fix(Fixed::default()))
         };
-        self.preflight(&first, enrol).context("no cluster is created, because its node would not start")?;
+        self.ensure_startable(&first, &enrol)
+            .context("no cluster is created, because its node would not start")?;
         self.as_owner(|| {
             self.membership.take_next_key(&member.name)?;
             enrol(&self.membership)
@@ -226,7 +227,7 @@ impl Machine {
             membership.store(&member, self.fix(Fixed::default()))
         };
         // Only the grant has the mesh's ports. The invite has counted this machine's key, and admits that again.
-        self.preflight(&adopted, enrol).context(
+        self.ensure_startable(&adopted, &enrol).context(
             "the node would not start, so this machine has not joined; it can use the same token again",
         )?;
         self.as_owner(|| {
@@ -312,39 +313,24 @@ impl Machine {
         host::as_owner(&self.data, work)
     }
 
-    /// Checks the configuration that the node will have as a member. `enrol` writes that membership to a scratch directory.
-    fn preflight(
+    /// Fails unless the node would start with the membership that `enrol` writes.
+    fn ensure_startable(
         &self,
         new_text: &str,
-        enrol: impl FnOnce(&Membership) -> anyhow::Result<()>,
+        enrol: &dyn Fn(&Membership) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let scratch = self.data.join("preflight");
-        let mut sources = host::sources(&self.file);
-        let data = Override { flag: "--data".to_owned(), values: vec![scratch.display().to_string()] };
-        sources.flags.insert("node.data".to_owned(), data);
         let (name, text) = match &self.own_text {
             Some(text) => (self.file.display().to_string(), text.as_str()),
             None => ("the new configuration".to_owned(), new_text),
         };
+        let enrolment = host::Enrolment { data: &self.data, text, name: &name, enrol };
+        let mut findings = host::preflight(&self.file, Some(enrolment))?;
 
-        let config = self.as_owner(|| {
-            // An interrupted command may have left it.
-            let _ = fs::remove_dir_all(&scratch);
-            fs::create_dir_all(&scratch)
-                .with_context(|| format!("{} cannot be written", self.data.display()))?;
-            enrol(&Membership::of(&scratch))?;
-            let parsed = patterns::accepted(|| config::parse(&name, text, &sources));
-            fs::remove_dir_all(&scratch)?;
-            let mut config = parsed?;
-            config.node.data.clone_from(&self.data);
-            doctor::ensure_no_failure(doctor::unusable_paths(&config))?;
-            Ok(config)
-        })?;
-
-        let mut findings = doctor::unusable_addresses(&config);
         // The operator may free a port, or bring an address up, before the node starts.
         if self.options.no_restart {
-            findings = findings.into_iter().map(|finding| finding.failing_if(false)).collect();
+            for finding in findings.iter_mut().filter(|finding| finding.check == "ports") {
+                finding.severity = Severity::Warning;
+            }
         }
         doctor::ensure_no_failure(findings)
     }
@@ -388,7 +374,12 @@ impl Machine {
             ));
             return Ok(DONE);
         }
-        host::preflight(&self.file).context("the machine is a member, but its node is not restarted")?;
+        let checked = host::preflight(&self.file, None).and_then(|mut findings| {
+            // The operator has seen the warnings when the machine joined.
+            findings.retain(|finding| finding.severity == Severity::Failure);
+            doctor::ensure_no_failure(findings)
+        });
+        checked.context("the machine is a member, but its node is not restarted")?;
         print_line("restarting the node");
         let status = Command::new("systemctl")
             .args(["restart", "starling"])

@@ -16,7 +16,7 @@ use starling_front::Http3;
 use super::sockets::{self, Holder, Listening, Transport};
 use crate::{config::Config, join::Membership};
 
-struct Wanted {
+pub(super) struct Wanted {
     transport: Transport,
     address: SocketAddr,
     /// Whether the node refuses to start without it.
@@ -24,9 +24,8 @@ struct Wanted {
 }
 
 /// Finds the addresses that this machine lacks, or that another program holds. It needs no privilege.
-pub fn unusable_addresses(config: &Config) -> Vec<Finding> {
-    let data = &config.node.data;
-    let refused = Vec::from_iter(wanted(config).into_iter().filter_map(|wanted| {
+pub(super) fn unusable(addresses: Vec<Wanted>, data: &Path) -> Vec<Finding> {
+    let refused = Vec::from_iter(addresses.into_iter().filter_map(|wanted| {
         let error = wanted.bind().err()?;
         Some((wanted, error))
     }));
@@ -35,7 +34,7 @@ pub fn unusable_addresses(config: &Config) -> Vec<Finding> {
     refused.iter().filter_map(|(wanted, error)| wanted.explain(error, &sockets, data)).collect()
 }
 
-fn wanted(config: &Config) -> Vec<Wanted> {
+pub(super) fn wanted(config: &Config) -> Vec<Wanted> {
     let front = &config.front;
     let mut tcp = [&front.http[..], &front.https[..], &config.admin.listen[..]].concat();
     let mut udp = Vec::new();

@@ -19,7 +19,7 @@ use crate::{
 };
 
 pub struct Needs {
-    data: PathBuf,
+    pub(super) data: PathBuf,
     memory_bytes: u64,
     disk_bytes: u64,
     connections: usize,

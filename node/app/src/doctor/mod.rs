@@ -25,9 +25,8 @@ use tokio::{sync::Semaphore, time::timeout};
 
 pub use self::{
     files::unreadable_files,
-    listeners::unusable_addresses,
     machine::Needs,
-    startup::{ensure_no_failure, obstacles, preflight, preflight_files, unusable_paths},
+    startup::{Preflight, ensure_no_failure, obstacles},
 };
 use crate::{
     config::{self, Config, Sources},

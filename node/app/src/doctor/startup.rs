@@ -1,6 +1,10 @@
 //! Looks for reasons why a node would not start on this machine. It changes nothing.
 
-use std::{fs, os::unix::fs::MetadataExt, path::Path};
+use std::{
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
 
 use anyhow::ensure;
 use nix::unistd::{AccessFlags, eaccess, geteuid};
@@ -12,7 +16,11 @@ use starling_base::{
 };
 use starling_rocksdb::formats;
 
-use super::{Needs, of_note, unreadable_files, unusable_addresses};
+use super::{
+    Needs,
+    listeners::{self, Wanted},
+    of_note, unreadable_files,
+};
 use crate::config::{self, Config, Sources};
 
 /// Returns what would keep a node with these sources from starting or working well.
@@ -31,24 +39,43 @@ pub fn obstacles(sources: &Sources) -> Vec<Finding> {
     };
     let mut findings: Vec<_> = config.notes.iter().map(|note| of_note(note)).collect();
     findings.extend(unreadable_files(&config, sources.file.as_deref()));
-    findings.extend(preflight(&config));
+    findings.extend(Preflight::begin(&config).finish());
     findings
 }
 
 /// Checks the machine for a configuration. A node would not start with a failure, and starts despite a warning.
 ///
-/// The ports of a node that runs on the same data directory count as free. The function blocks.
-pub fn preflight(config: &Config) -> Vec<Finding> {
-    [preflight_files(config), unusable_addresses(config)].concat()
+/// It has two steps, which root takes as different users. Both block.
+pub struct Preflight {
+    findings: Vec<Finding>,
+    addresses: Vec<Wanted>,
+    data: PathBuf,
 }
 
-/// The part of [`preflight`] that must run as the node's user. Loading the configuration has read the files that it names.
-pub fn preflight_files(config: &Config) -> Vec<Finding> {
-    let mut findings = unusable_paths(config);
-    findings.extend(of_identity(config));
-    // The node fits its cache into the memory and the disk that it has.
-    findings.extend(Needs::of(config).sizes(None).into_iter().map(|finding| finding.failing_if(false)));
-    findings
+impl Preflight {
+    /// Checks the files, as the node's user. Loading the configuration has read those that it names.
+    pub fn begin(config: &Config) -> Self {
+        let mut this = Self::begin_before_joining(config, &config.node.data);
+        this.findings.extend(of_identity(config));
+        this
+    }
+
+    /// Checks the files of a node that will run on `data`. Its membership still lies in the data directory of `config`, without its key.
+    pub fn begin_before_joining(config: &Config, data: &Path) -> Self {
+        let mut findings = unusable_paths(config, data);
+        let mut needs = Needs::of(config);
+        data.clone_into(&mut needs.data);
+        // The node fits its cache into the memory and the disk that it has.
+        findings.extend(needs.sizes(None).into_iter().map(|finding| finding.failing_if(false)));
+        Self { findings, addresses: listeners::wanted(config), data: data.to_owned() }
+    }
+
+    /// Checks the addresses, and returns all findings. The ports of a node that runs on the same data directory count as free.
+    /// Only root can name another user's program that holds a port.
+    pub fn finish(mut self) -> Vec<Finding> {
+        self.findings.extend(listeners::unusable(self.addresses, &self.data));
+        self.findings
+    }
 }
 
 /// Prints the warnings, and makes an error of the failures.
@@ -67,8 +94,8 @@ pub fn ensure_no_failure(findings: Vec<Finding>) -> anyhow::Result<()> {
 }
 
 /// Checks the data directory and the access log.
-pub fn unusable_paths(config: &Config) -> Vec<Finding> {
-    let Ok(data) = std::path::absolute(&config.node.data) else { return Vec::new() };
+fn unusable_paths(config: &Config, data: &Path) -> Vec<Finding> {
+    let Ok(data) = std::path::absolute(data) else { return Vec::new() };
     let mut written = Vec::from_iter(data.ancestors().find(|path| path.exists()).map(Path::to_owned));
     let log = &config.log.access;
     if log.access != Access::Off

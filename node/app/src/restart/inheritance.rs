@@ -37,7 +37,7 @@ impl Inheritance {
     /// Checks the host, and blocks until any former process has given up the node.
     pub(crate) fn await_turn(&mut self, config: &Config) -> anyhow::Result<()> {
         let Some(former) = &self.former else { return Ok(()) };
-        doctor::ensure_no_failure(doctor::preflight(config))?;
+        doctor::ensure_no_failure(doctor::Preflight::begin(config).finish())?;
         former.send(&Message::Checked { pid: std::process::id() }, None)?;
         loop {
             match former.receive(None).context("the former process has not handed over")? {
