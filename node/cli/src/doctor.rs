@@ -101,7 +101,9 @@ fn without_node(error: &ClientError, sources: Option<&Sources>) -> Diagnosis {
         let finding = Finding::failure("certificates", "the admin API is not trusted", hint).because(reason);
         return Diagnosis { findings: vec![finding], ..Diagnosis::default() };
     }
-    let mut findings = sources.map(doctor::obstacles).unwrap_or_default();
+    let open_files_max = sources.and_then(|sources| host::open_files_max(sources.file.as_deref()?));
+    let mut findings =
+        sources.map(|sources| doctor::obstacles_of_service(sources, open_files_max)).unwrap_or_default();
     let has_obstacle = findings.iter().any(|finding| finding.severity == Severity::Failure);
     let remedy = match (sources, error) {
         (_, ClientError::TimedOut { .. }) => {

@@ -6,6 +6,7 @@ use std::{
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use anyhow::Context;
@@ -33,6 +34,19 @@ pub(super) fn enter_directory(file: &Path) {
         // A user who may not enter it cannot read the files there either.
         let _ = std::env::set_current_dir(SERVICE_DIR);
     }
+}
+
+/// The hard limit of open files that systemd gives the node with this file. The limit of a shell says nothing about it.
+pub(super) fn open_files_max(file: &Path) -> Option<u64> {
+    if !is_service(file) {
+        return None;
+    }
+    let shown = Command::new("systemctl")
+        .args(["show", "--value", "--property=LimitNOFILE", "starling"])
+        .output()
+        .ok()?;
+    // The value may be `infinity`.
+    String::from_utf8_lossy(&shown.stdout).trim().parse().ok()
 }
 
 /// The sources of the node that starts with this file, which include `node.env` beside it.
@@ -115,7 +129,7 @@ pub(super) fn preflight(file: &Path, enrolment: Option<Enrolment<'_>>) -> anyhow
         None if is_service(file) => as_owner(Path::new(SERVICE_DIR), || check_files(&sources)),
         None => check_files(&sources),
     };
-    Ok(begun?.finish())
+    Ok(begun?.finish(open_files_max(file)))
 }
 
 /// Prints the notes of the configuration, and begins its preflight.

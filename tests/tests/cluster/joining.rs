@@ -242,3 +242,55 @@ async fn a_machine_asks_again_until_the_mesh_answers() {
     };
     assert!(joined.code == Some(0) && joined.stderr.contains("waiting for the mesh"), "{joined:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_taken_port_of_the_meshs_dns_is_a_warning() {
+    let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let taken_at = taken.local_addr().unwrap();
+    let warning = format!("note: a node cannot listen on TCP {taken_at}");
+    let first = Machine::new("a").start_after(&["cluster", "create"]).await;
+    until_caught_up(&first).await;
+    let file = first.dir().join("starling.toml");
+    let until_check_warns = async |is_wanted: bool| {
+        until("the check follows the mesh's settings", async || {
+            let check = starling(&["config", "check", "--host", file.to_str().unwrap()]).await;
+            assert_eq!(check.code, Some(0), "{check:?}");
+            if check.stderr.contains(&warning) == is_wanted { Ok(()) } else { Err(check.stderr) }
+        })
+        .await;
+    };
+
+    // The command reports the taken port, and the setting stays.
+    let port = taken_at.port().to_string();
+    starling(&["dns", "enable", "cdn.test", "--port", &port, "--admin", &first.admin_url()]).await;
+    until_check_warns(true).await;
+    let token = cluster(&first, &["invite"]).await;
+    let joined = Machine::new("b").run(&["join", &token]).await;
+    assert!(joined.code == Some(0) && joined.stderr.contains(&warning), "{joined:?}");
+
+    starling(&["dns", "disable", "cdn.test", "--admin", &first.admin_url()]).await;
+    until_check_warns(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unusable_volume_is_a_warning() {
+    for (name, own_disk, cause) in [
+        ("absent", false, Some("No such file")),
+        ("node.env", false, Some("it is no directory")),
+        (".", true, Some("no disk of its own")),
+        (".", false, None),
+    ] {
+        let machine = Machine::new("a");
+        let [file, path] = ["starling.toml", name].map(|name| machine.dir.path().join(name));
+        let toml = fs::read_to_string(&file).unwrap();
+        fs::write(&file, format!("{toml}\n[[store.volumes]]\npath = {path:?}\nown_disk = {own_disk}"))
+            .unwrap();
+
+        let created = machine.run(&["cluster", "create"]).await;
+        let checked = starling(&["config", "check", "--host", file.to_str().unwrap()]).await;
+        for Output { code, stderr, .. } in [created, checked] {
+            assert_eq!(stderr.contains("cannot use the volume"), cause.is_some(), "{stderr}");
+            assert!(code == Some(0) && stderr.contains(cause.unwrap_or_default()), "{stderr}");
+        }
+    }
+}

@@ -2,7 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use starling_base::{identity::read_key, tasks::Tasks, tokens::IssuedTokens};
+use starling_base::{
+    identity::read_key,
+    records::Records,
+    tasks::{Tasks, spawn_blocking},
+    tokens::IssuedTokens,
+};
+use starling_proto::purge::kinds::SETTING;
 use starling_state::invites::Invites;
 
 use super::{core::Core, tokens::lone_secret};
@@ -65,7 +71,31 @@ pub(super) async fn start(core: &Core, config: &Config, sources: Option<&Sources
     if let Some(task) = reseal(core, config) {
         mesh.spawn_while_member(task);
     }
+    let copying = copy_dns(core.records.clone(), Membership::of(&config.node.data));
+    core.tasks.keep_until("copy of the DNS settings", &core.stop, copying);
     Some(standing)
+}
+
+/// Keeps the membership's copy of the mesh's `[dns]` up to date.
+async fn copy_dns(records: Records, membership: Membership) {
+    let mut copied: Option<String> = None;
+    let mut changes = records.watch();
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        let catalog = records.catalog();
+        let toml = catalog.value(SETTING.name, "dns").unwrap_or_default();
+        // A new member has the text of its grant before it has the record.
+        if catalog.record(SETTING.name, "dns").is_none() || copied.as_deref() == Some(toml) {
+            continue;
+        }
+
+        let toml = toml.to_owned();
+        copied = Some(toml.clone());
+        let membership = membership.clone();
+        if let Ok(Err(error)) = spawn_blocking(move || membership.store_dns(&toml)).await {
+            tracing::warn!("the checks before a start may miss the ports for DNS: {error:#}");
+        }
+    }
 }
 
 /// Seals the tokens from the node's time alone with the cluster secret. Earlier releases joined with the key of that time.

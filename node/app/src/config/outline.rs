@@ -90,6 +90,10 @@ impl Outline {
         self.settings.iter().filter_map(|setting| setting.file.as_deref().map(Path::to_owned)).collect()
     }
 
+    pub(crate) fn contains(&self, path: &str) -> bool {
+        self.get(path).is_some()
+    }
+
     fn get(&self, path: &str) -> Option<&Setting> {
         self.settings.binary_search_by(|setting| (*setting.path).cmp(path)).ok().map(|at| &self.settings[at])
     }

@@ -14,7 +14,14 @@ use starling_admin::admin::Finding;
 use starling_front::Http3;
 
 use super::sockets::{self, Holder, Listening, Transport};
-use crate::{config::Config, join::Membership};
+use crate::{
+    config::{
+        Config,
+        shared::{SECTIONS, Text},
+    },
+    join::Membership,
+    routing::{DnsSettings, own_addresses, public_addresses},
+};
 
 pub(super) struct Wanted {
     transport: Transport,
@@ -61,7 +68,37 @@ pub(super) fn wanted(config: &Config) -> Vec<Wanted> {
             is_required,
         }));
     }
+    for address in later_dns_addresses(config) {
+        for transport in [Transport::Tcp, Transport::Udp] {
+            all.push(Wanted { transport, address, is_required: false });
+        }
+    }
     all
+}
+
+/// The addresses for DNS that the node binds once it runs, and tries again while they are taken.
+fn later_dns_addresses(config: &Config) -> Vec<SocketAddr> {
+    if config.dns.as_ref().is_some_and(|dns| !dns.server.listen.is_empty()) {
+        return Vec::new();
+    }
+    let Some(dns) = dns_of_mesh(config).or_else(|| config.dns.clone()) else { return Vec::new() };
+    if !dns.server.listen.is_empty() {
+        return dns.server.listen;
+    }
+
+    let mut public = config.machine.public_addresses.clone();
+    if public.is_empty() {
+        let advertised = config.mesh.as_ref().map(|mesh| mesh.advertise.unwrap_or(mesh.link.listen.ip()));
+        public = public_addresses(&[&config.front.http[..], &config.front.https[..]].concat(), advertised);
+    }
+    own_addresses(&public, dns.port)
+}
+
+/// The node's own keys over the mesh's `[dns]`, as this machine has last received it.
+fn dns_of_mesh(config: &Config) -> Option<DnsSettings> {
+    let text = Text { toml: Membership::of(&config.node.data).dns()?, is_trusted: false };
+    let section = SECTIONS.iter().find(|section| section.name == "dns")?;
+    section.apply(config, Some(&text)).ok()?.dns
 }
 
 impl Wanted {

@@ -1,6 +1,6 @@
 //! Compares the limits of the machine with what a configuration asks of it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nix::sys::resource::{Resource, getrlimit};
 use serde_json::{Value, json};
@@ -17,6 +17,9 @@ use crate::{
     congestion::granted,
     process::open_files,
 };
+
+/// The default of `limits.connections_max` exceeds this only as far as the limit of open files allows.
+const USUAL_CONNECTIONS: usize = 20_000;
 
 pub struct Needs {
     pub(super) data: PathBuf,
@@ -37,6 +40,16 @@ impl Needs {
             uses_quic: config.mesh.is_some() || !config.front.https.is_empty(),
             tcp_congestion: config.machine.tcp_congestion.clone(),
         }
+    }
+
+    /// The needs of a node that another process will run on `data`.
+    pub(super) fn before_start(config: &Config, data: &Path) -> Self {
+        let mut needs = Self { data: data.to_owned(), ..Self::of(config) };
+        // This process has derived the default from its own limit, and the node will do so anew.
+        if !config.outline.contains("limits.connections_max") {
+            needs.connections = needs.connections.min(USUAL_CONNECTIONS);
+        }
+        needs
     }
 
     /// Checks memory and disk. `used_bytes` is the present size of the disk cache, if that is known.
@@ -103,7 +116,7 @@ impl Needs {
         (self.disk_bytes > room).then(|| Finding::warning("limits", problem, remedy))
     }
 
-    fn of_files(&self, files: u64) -> Option<Finding> {
+    pub(super) fn of_files(&self, files: u64) -> Option<Finding> {
         let (clients, wanted) = (open_files::clients(files, self.connections), self.connections);
         let problem =
             format!("the node may open {files} files, so it takes {clients} clients instead of {wanted}");

@@ -9,6 +9,7 @@ mod ports;
 mod problems;
 mod sockets;
 mod startup;
+mod volumes;
 
 use std::{
     net::{IpAddr, UdpSocket},
@@ -26,7 +27,7 @@ use tokio::{sync::Semaphore, time::timeout};
 pub use self::{
     files::unreadable_files,
     machine::Needs,
-    startup::{Preflight, ensure_no_failure, obstacles},
+    startup::{Preflight, ensure_no_failure, obstacles, obstacles_of_service},
 };
 use crate::{
     config::{self, Config, Sources},

@@ -1,10 +1,6 @@
 //! Looks for reasons why a node would not start on this machine. It changes nothing.
 
-use std::{
-    fs,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-};
+use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
 use anyhow::ensure;
 use nix::unistd::{AccessFlags, eaccess, geteuid};
@@ -19,12 +15,17 @@ use starling_rocksdb::formats;
 use super::{
     Needs,
     listeners::{self, Wanted},
-    of_note, unreadable_files,
+    of_note, unreadable_files, volumes,
 };
 use crate::config::{self, Config, Sources};
 
 /// Returns what would keep a node with these sources from starting or working well.
 pub fn obstacles(sources: &Sources) -> Vec<Finding> {
+    obstacles_of_service(sources, None)
+}
+
+/// Returns the [`obstacles`] of a node whose service may open so many files.
+pub fn obstacles_of_service(sources: &Sources, open_files_max: Option<u64>) -> Vec<Finding> {
     let config = match config::load(sources) {
         Ok(config) => config,
         Err(error) => {
@@ -39,7 +40,7 @@ pub fn obstacles(sources: &Sources) -> Vec<Finding> {
     };
     let mut findings: Vec<_> = config.notes.iter().map(|note| of_note(note)).collect();
     findings.extend(unreadable_files(&config, sources.file.as_deref()));
-    findings.extend(Preflight::begin(&config).finish());
+    findings.extend(Preflight::begin(&config).finish(open_files_max));
     findings
 }
 
@@ -49,7 +50,7 @@ pub fn obstacles(sources: &Sources) -> Vec<Finding> {
 pub struct Preflight {
     findings: Vec<Finding>,
     addresses: Vec<Wanted>,
-    data: PathBuf,
+    needs: Needs,
 }
 
 impl Preflight {
@@ -63,17 +64,20 @@ impl Preflight {
     /// Checks the files of a node that will run on `data`. Its membership still lies in the data directory of `config`, without its key.
     pub fn begin_before_joining(config: &Config, data: &Path) -> Self {
         let mut findings = unusable_paths(config, data);
-        let mut needs = Needs::of(config);
-        data.clone_into(&mut needs.data);
+        findings.extend(volumes::unusable(&config.disks.volumes, data));
+        let needs = Needs::before_start(config, data);
         // The node fits its cache into the memory and the disk that it has.
         findings.extend(needs.sizes(None).into_iter().map(|finding| finding.failing_if(false)));
-        Self { findings, addresses: listeners::wanted(config), data: data.to_owned() }
+        Self { findings, addresses: listeners::wanted(config), needs }
     }
 
     /// Checks the addresses, and returns all findings. The ports of a node that runs on the same data directory count as free.
     /// Only root can name another user's program that holds a port.
-    pub fn finish(mut self) -> Vec<Finding> {
-        self.findings.extend(listeners::unusable(self.addresses, &self.data));
+    ///
+    /// `open_files_max` is the hard limit that the node's process will have, if that is known.
+    pub fn finish(mut self, open_files_max: Option<u64>) -> Vec<Finding> {
+        self.findings.extend(open_files_max.and_then(|files| self.needs.of_files(files)));
+        self.findings.extend(listeners::unusable(self.addresses, &self.needs.data));
         self.findings
     }
 }
@@ -143,4 +147,28 @@ fn of_identity(config: &Config) -> Option<Finding> {
     let finding =
         Finding::failure("configuration", "the node's key or ticket is unusable", "follow that message");
     Some(finding.because(causes(&error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_few_descriptors_for_the_service_are_a_warning() {
+        let dir = tempfile::tempdir().unwrap();
+        for (limits, files, is_low) in [
+            ("connections_max = 5000000", None, false),
+            ("connections_max = 5000000", Some(5_001_000), false),
+            ("connections_max = 5000000", Some(5_000_999), true),
+            ("", Some(21_000), false),
+            ("", Some(1_024), true),
+        ] {
+            let node = format!("data = {:?}\nhttp = '127.0.0.1:0'\nadmin = '127.0.0.1:0'", dir.path());
+            let text = format!("[node]\n{node}\n[limits]\n{limits}");
+            let config = config::parse_part("test", &text, &Sources::default()).unwrap();
+            let findings = Preflight::begin(&config).finish(files);
+            let found = findings.iter().find(|finding| finding.remedy.contains("LimitNOFILE"));
+            assert_eq!(found.map(|found| found.severity), is_low.then_some(Severity::Warning), "{files:?}");
+        }
+    }
 }

@@ -34,6 +34,8 @@ const FORMER_KEY_FILE: &str = "former.key";
 const LISTENERS_FILE: &str = "listeners.toml";
 /// An `[acme]` that holds until the mesh has that setting.
 const ACME_FILE: &str = "acme.toml";
+/// A copy of the mesh's `[dns]` for the checks before a start, which cannot open the store.
+const DNS_FILE: &str = "dns.toml";
 /// It is written last, so a directory without it counts as empty.
 const MEMBER_FILE: &str = "member.toml";
 
@@ -152,6 +154,20 @@ impl Membership {
         let _ = fs::remove_file(self.0.join(ACME_FILE));
     }
 
+    pub(crate) fn dns(&self) -> Option<String> {
+        text::read(&self.0.join(DNS_FILE)).ok()
+    }
+
+    /// Keeps the mesh's `[dns]`, which is empty once it is deleted.
+    pub(crate) fn store_dns(&self, toml: &str) -> anyhow::Result<()> {
+        let is_stored = self.dns().unwrap_or_default().trim() == toml.trim();
+        // A node that was set up by hand has no such directory.
+        if is_stored || !self.0.is_dir() {
+            return Ok(());
+        }
+        self.write(DNS_FILE, toml)
+    }
+
     /// The cluster of which the node is a member.
     pub fn cluster(&self) -> Option<NodeId> {
         let text = text::read(&self.0.join(PUBLIC_FILE)).ok().filter(|_| self.file().exists())?;
@@ -189,6 +205,7 @@ impl Membership {
         self.write(PERMIT_FILE, &grant.permit)?;
         grant.secret.iter().try_for_each(|secret| self.write(SECRET_FILE, secret))?;
         self.inherit_listeners(grant.listeners.as_deref().or(grant.config.as_deref()).unwrap_or_default())?;
+        self.store_dns(grant.dns.as_deref().unwrap_or_default())?;
         self.complete(cluster, member)
     }
 

@@ -74,6 +74,8 @@ pub struct Grant {
     pub config: Option<String>,
     /// A configuration with the signer's listeners, which need not come from its file.
     pub listeners: Option<String>,
+    /// The mesh's `[dns]`, whose ports the machine checks.
+    pub dns: Option<String>,
     /// The mesh addresses of some live nodes.
     pub peers: Vec<String>,
     /// The address from which the request came.

@@ -15,6 +15,7 @@ use starling_base::{
 use starling_proto::{
     NodeId,
     members::View,
+    purge::kinds::SETTING,
     roster::Roster,
     ticket::{Admission, Claim, Ticket},
 };
@@ -139,6 +140,7 @@ impl Signer {
             secret: read(&self.secret_file)?,
             config: read(&self.config_file)?,
             listeners: Some(format!("[node]\nhttp = {http:?}\nhttps = {https:?}\n")),
+            dns: self.invites.0.catalog().value(SETTING.name, "dns").map(str::to_owned),
             peers: peers.map(|peer| peer.profile.addresses.mesh.to_string()).collect(),
             seen_as: None,
         })

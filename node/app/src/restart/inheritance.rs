@@ -3,7 +3,7 @@
 use std::{env, io, os::fd::AsFd};
 
 use anyhow::{Context, bail};
-use starling_base::listen::PassedSocket;
+use starling_base::{listen::PassedSocket, machine::Machine};
 
 use super::{DETACH, Message, ROLE, TAKE_OVER, channel::Channel, own_command};
 use crate::{config::Config, doctor, process::service_manager};
@@ -37,7 +37,8 @@ impl Inheritance {
     /// Checks the host, and blocks until any former process has given up the node.
     pub(crate) fn await_turn(&mut self, config: &Config) -> anyhow::Result<()> {
         let Some(former) = &self.former else { return Ok(()) };
-        doctor::ensure_no_failure(doctor::Preflight::begin(config).finish())?;
+        let findings = doctor::Preflight::begin(config).finish(Some(Machine::current().open_files));
+        doctor::ensure_no_failure(findings)?;
         former.send(&Message::Checked { pid: std::process::id() }, None)?;
         loop {
             match former.receive(None).context("the former process has not handed over")? {

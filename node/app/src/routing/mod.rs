@@ -48,7 +48,7 @@ pub use self::{
 use self::{
     drain_watcher::DrainWatcher, leave::DrainTiming, reloader::State, sockets::Sockets, warm_up::WarmUpGate,
 };
-pub(crate) use self::{public::public_addresses, reloader::fixed};
+pub(crate) use self::{public::public_addresses, reloader::fixed, sockets::own_addresses};
 
 /// The assumed TTL if this node serves no DNS. It is the default of `dns.zones.ttl_s`.
 const TTL: Duration = Duration::from_secs(20);

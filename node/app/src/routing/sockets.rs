@@ -78,7 +78,7 @@ impl Sockets {
 
 /// The machine's side of each public address, which differs behind NAT. A wildcard would collide with a local resolver,
 /// such as systemd-resolved on 127.0.0.53.
-pub(super) fn own_addresses(public: &[IpAddr], port: u16) -> Vec<SocketAddr> {
+pub(crate) fn own_addresses(public: &[IpAddr], port: u16) -> Vec<SocketAddr> {
     let own = |address: &IpAddr| match UdpSocket::bind((*address, 0)) {
         Ok(_) => *address,
         Err(_) => routed().into_iter().find(|own| own.is_ipv4() == address.is_ipv4()).unwrap_or(*address),
