@@ -14,6 +14,7 @@ mod clients;
 mod connectors;
 mod control;
 mod core;
+mod fixed;
 mod joining;
 mod listeners;
 mod process;
@@ -143,7 +144,7 @@ impl Running {
         let settings =
             Settings::start(&config, &core, &view, (routing.reloader(), acme.clone(), forwarder.clone()))
                 .await;
-        let standing = joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources)).await;
+        let standing = joining::start(&core, &config, sources.as_ref().map(|started| &started.sources)).await;
         let reload = Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &acme, settings));
         let deps = admin::Deps {
             config: &config,

@@ -1,13 +1,13 @@
 //! The configuration as of the last reload, and those of its changes that wait for a restart.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-use super::reload::fixed;
+use super::fixed::CAPACITY;
 use crate::config::{Config, Outline};
 
-/// The section of [`fixed`] that holds a key, by the first prefix that fits. A reload applies the keys without one.
+/// The section of [`super::fixed`] that holds a key, by the first prefix that fits. A reload applies the keys without one.
 const SECTIONS: [(&str, &str); 20] = [
     ("node.cert", ""),
     ("node.key", ""),
@@ -30,31 +30,24 @@ const SECTIONS: [(&str, &str); 20] = [
     ("node.overlap_timeout_ms", ""),
     ("store.volumes", ""),
 ];
-const CAPACITY: &str = "anycast (capacity and limits)";
 
 #[derive(Default)]
 pub struct Applied {
-    /// The sections that need a restart, and all keys, as the node started with them.
-    started: (BTreeMap<&'static str, String>, Outline),
+    /// The keys with which the node started.
+    started: Outline,
     latest: Mutex<(Outline, Vec<String>)>,
 }
 
 impl Applied {
     pub fn new(config: &Config) -> Self {
-        Self {
-            started: (fixed(config), config.outline.clone()),
-            latest: Mutex::new((config.outline.clone(), Vec::new())),
-        }
+        Self { started: config.outline.clone(), latest: Mutex::new((config.outline.clone(), Vec::new())) }
     }
 
-    /// Records a reload, and returns [`Self::pending`].
-    pub fn update(&self, config: &Config) -> Vec<String> {
-        let (sections, outline) = &self.started;
-        let keys = config.outline.changed_since(outline);
+    /// Records a reload whose changes of `sections` need a restart, and returns [`Self::pending`].
+    pub fn update(&self, config: &Config, sections: BTreeSet<&str>) -> Vec<String> {
+        let keys = config.outline.changed_since(&self.started);
         let mut changed = Vec::new();
-        for (section, _) in
-            fixed(config).into_iter().filter(|(section, now)| sections.get(section) != Some(now))
-        {
+        for section in sections {
             let own: Vec<_> = keys.iter().filter(|key| section_of(key) == section).collect();
             changed.extend(own.iter().map(|key| format!("`{}`", crate::config::spelled(key))));
             // A whole table has come or gone, or a file that it names has changed.

@@ -1,6 +1,6 @@
 //! Runs a node as a process: signals, restarts, the watchdog and readiness notifications.
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{net::SocketAddr, path::PathBuf};
 
 use anyhow::Context;
 use futures_util::{FutureExt, future::OptionFuture};
@@ -10,7 +10,7 @@ use starling_base::{
     output::{is_journal, print_line},
     tasks::Tasks,
 };
-use starling_front::{Http3, Managed};
+use starling_front::Http3;
 use tokio::{
     runtime::{Handle, Runtime},
     signal::unix::{Signal, SignalKind, signal},
@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Addresses, Applied, Running};
+use super::{Addresses, Running, reload::Started};
 use crate::{
     config::{Config, LogFormat, Sources},
     process::{
@@ -68,18 +68,19 @@ fn block_on(
 }
 
 async fn serve(
-    config: Config,
+    mut config: Config,
     sources: Sources,
     inheritance: Option<&mut Inheritance>,
 ) -> anyhow::Result<()> {
-    let mut process = Process::new(sources, config.log.format)?;
-    let data = config.node.data.clone();
+    let mut process = Process::new(&config)?;
     let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
     let _keep_alive = KeepAlive::start(&Handle::current());
     huge_pages::avoid_if_small();
-    let node = process.start(config, inheritance.as_deref().map_or(&[], Inheritance::sockets)).await?;
+    let started = Started::new(sources, &mut config);
+    let node =
+        Process::start(config, started, inheritance.as_deref().map_or(&[], Inheritance::sockets)).await?;
     if let Some(inheritance) = inheritance {
-        process.listen(&node, data);
+        process.listen(&node);
         inheritance.report_start();
     }
     process.report_ready(&node);
@@ -90,7 +91,7 @@ async fn serve(
 
 struct Process {
     log_format: LogFormat,
-    sources: Sources,
+    data: PathBuf,
     requests: Option<Requests>,
     /// The nodes that only finish their responses. A failed restart leaves one beside the running node.
     retired: JoinSet<()>,
@@ -102,10 +103,10 @@ struct Process {
 }
 
 impl Process {
-    fn new(sources: Sources, log_format: LogFormat) -> anyhow::Result<Self> {
+    fn new(config: &Config) -> anyhow::Result<Self> {
         Ok(Self {
-            log_format,
-            sources,
+            log_format: config.log.format,
+            data: config.node.data.clone(),
             requests: None,
             retired: JoinSet::new(),
             stopping: CancellationToken::new(),
@@ -116,11 +117,11 @@ impl Process {
         })
     }
 
-    async fn start(&self, mut config: Config, sockets: &[PassedSocket]) -> anyhow::Result<Running> {
-        let services = config.take_services();
-        let latest = config.clone();
-        config.services = services;
-        let started = (self.sources.clone(), Applied::new(&config));
+    async fn start(
+        mut config: Config,
+        started: Started,
+        sockets: &[PassedSocket],
+    ) -> anyhow::Result<Running> {
         let limits = &mut config.front.limits;
         limits.connections_max = open_files::raise(limits.connections_max);
         if config.front.http3 == Http3::IfFree
@@ -135,13 +136,15 @@ impl Process {
         );
         let node = Box::pin(Running::start_from(config, Some(started))).await;
         inherited::close_unclaimed();
-        node.inspect(|node| *node.reload.latest.lock() = Some(latest))
+        node
     }
 
     /// Takes the requests of `starling restart`, and the writes of former processes.
-    fn listen(&mut self, node: &Running, data: PathBuf) {
-        self.requests = Requests::listen(&data);
-        node.core.tasks.start_until(&node.stop_admin, writes::receive(data, node.core.edge.clone()));
+    fn listen(&mut self, node: &Running) {
+        self.requests = Requests::listen(&self.data);
+        node.core
+            .tasks
+            .start_until(&node.stop_admin, writes::receive(self.data.clone(), node.core.edge.clone()));
     }
 
     fn report_ready(&self, node: &Running) {
@@ -195,9 +198,9 @@ impl Process {
         };
         request.tell(&Progress::Checked);
         node.core.audit.record_own("restart", None, format!("by the local user {}", request.user));
-        let mut config = node.reload.config_in_effect().expect("the start has set it");
-        let data = config.node.data.clone();
-        node.hand_over(data.clone()).await;
+        node.hand_over(self.data.clone()).await;
+        // The admin API has taken reloads until now.
+        let (config, started) = node.reload.fallback().expect("the node of a process has sources");
         self.requests = None;
         let mesh_address = node.addresses.mesh;
         self.retired.spawn(node.retire(config.machine.overlap_timeout, self.stopping.clone()));
@@ -215,11 +218,9 @@ impl Process {
             request.tell(&Progress::Done { pid: successor.pid });
             return Ok(None);
         };
-        // The retired node keeps its own certificates.
-        config.front.managed = Arc::new(Managed::new(config.front.managed.suffices()));
-        match self.start(config, &successor.sockets).await {
+        match Self::start(config, started, &successor.sockets).await {
             Ok(node) => {
-                self.listen(&node, data);
+                self.listen(&node);
                 self.report_ready(&node);
                 request.refuse(&error);
                 Ok(Some(node))

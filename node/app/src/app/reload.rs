@@ -3,7 +3,7 @@
 //!
 //! The sources are read as at startup. An invalid configuration is reported and changes nothing.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use starling_acme::Acme;
@@ -13,20 +13,33 @@ use starling_base::{
     tasks::{Supervisor, spawn_blocking},
 };
 use starling_cluster::gossip::Gossip;
-use starling_front::{CertificateError, Certificates};
+use starling_front::{CertificateError, Certificates, Managed};
 use starling_state::services::{FileServices, Reconciler};
 use starling_store::Store;
 
-use super::{applied::Applied, core::Core, listeners::Listeners, settings::Settings};
+use super::{applied::Applied, core::Core, fixed, listeners::Listeners, settings::Settings};
 use crate::{
     config::{self, Config, Sources},
-    mesh::MeshSettings,
     process::service_manager,
-    routing,
 };
 
 /// The sources of a node's configuration, and what they held at its start.
-pub type Started = (Sources, Applied);
+pub struct Started {
+    pub sources: Sources,
+    /// The configuration without its services.
+    in_effect: Box<Config>,
+    applied: Arc<Applied>,
+}
+
+impl Started {
+    /// `config` lends out its services meanwhile, so that they are not copied.
+    pub fn new(sources: Sources, config: &mut Config) -> Self {
+        let services = config.take_services();
+        let in_effect = Box::new(config.clone());
+        config.services = services;
+        Self { sources, in_effect, applied: Arc::new(Applied::new(config)) }
+    }
+}
 
 /// Reads the configuration again.
 pub struct Reload {
@@ -43,45 +56,11 @@ pub struct Reload {
     pub(crate) settings: Settings,
     pub applied: Arc<Applied>,
     /// The configuration in effect, without its services, which may be many.
-    pub(super) latest: Mutex<Option<Config>>,
+    in_effect: Mutex<Option<Box<Config>>>,
     /// It covers the tasks that a reload starts.
     tasks: Supervisor,
     /// It serialises reloads.
     turn: Mutex<()>,
-}
-
-/// The sections that need a restart, in a comparable form.
-pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
-    let Config {
-        node, front, machine, store, admin, admin_certificate, log, mesh, anycast, capacity, ..
-    } = config;
-    let mesh = mesh.as_ref().map(|mesh| MeshSettings { ticket: None, ..mesh.clone() });
-    let listeners =
-        (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
-    let listeners = (listeners, &machine.tcp_congestion, &machine.public_addresses);
-    let mut fixed = BTreeMap::from([
-        ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
-        ("limits", format!("{:?} {:?}", front.limits, config.limits)),
-        ("store", format!("{store:?}")),
-        ("buckets", format!("{:?}", config.buckets)),
-        ("functions", format!("{:?}", config.functions)),
-        ("admin", format!("{:?} {:?} {}", admin.hosts, admin.tokens, admin_certificate.is_some())),
-        ("prefetch", format!("{:?}", config.prefetch)),
-        ("relay", format!("{:?}", config.relay)),
-        ("log", format!("{log:?}")),
-        ("anycast (capacity and limits)", format!("{capacity:?}")),
-    ]);
-    fixed.extend(routing::fixed(anycast.as_ref()));
-    fixed
-}
-
-/// The `reloaded` configuration without the changes of listeners and directories. They wait for a restart, and may be what fails it.
-fn in_effect(running: &Config, reloaded: &Config) -> Config {
-    let Config { node, mut front, store, buckets, admin, log, mesh, .. } = running.clone();
-    if !reloaded.front.certificates.is_empty() {
-        front.certificates.clone_from(&reloaded.front.certificates);
-    }
-    Config { node, front, store, buckets, admin, log, mesh, ..reloaded.clone() }
 }
 
 impl Reload {
@@ -94,7 +73,10 @@ impl Reload {
         acme: &Acme,
         settings: Settings,
     ) -> Self {
-        let (sources, applied) = started.unzip();
+        let (sources, in_effect, applied) = match started {
+            Some(Started { sources, in_effect, applied }) => (Some(sources), Some(in_effect), applied),
+            None => (None, None, Arc::default()),
+        };
         Self {
             sources,
             services: services.of_file(),
@@ -107,17 +89,33 @@ impl Reload {
             access_log: core.access_log.clone(),
             store: core.store.clone(),
             settings,
-            applied: Arc::new(applied.unwrap_or_default()),
-            latest: Mutex::default(),
+            applied,
+            in_effect: Mutex::new(in_effect),
             tasks: Supervisor::current(),
             turn: Mutex::default(),
         }
     }
 
-    /// The configuration with which a process goes on after a failed restart.
-    pub(super) fn config_in_effect(&self) -> Option<Config> {
-        let latest = self.latest.lock().clone()?;
-        Some(Config { services: self.services.settings(), ..latest })
+    /// Returns what starts the node again as it is, after a failed restart. Pending changes stay pending, since they may be the cause.
+    pub(super) fn fallback(&self) -> Option<(Config, Started)> {
+        let mut in_effect = self.in_effect.lock().clone()?;
+        // The retired node keeps its own certificates.
+        in_effect.front.managed = Arc::new(Managed::new(in_effect.front.managed.suffices()));
+        let config = Config { services: self.services.settings(), ..Config::clone(&in_effect) };
+        Some((
+            config,
+            Started { sources: self.sources.clone()?, in_effect, applied: Arc::clone(&self.applied) },
+        ))
+    }
+
+    /// Records a reloaded configuration whose services are taken, and returns the changes that need a restart.
+    fn record(&self, config: &Config) -> Vec<String> {
+        let mut in_effect = self.in_effect.lock();
+        let Some(running) = in_effect.as_deref_mut() else { return Vec::new() };
+        let mut new = config.clone();
+        let sections = fixed::hold_back(&mut new, running);
+        *running = new;
+        self.applied.update(config, sections)
     }
 
     /// Reloads on a blocking thread, and reports the result to the log and the service manager.
@@ -165,10 +163,8 @@ impl Reload {
         changes.into_iter().for_each(|change| change());
         self.acme.retry();
         let Some(mut config) = config else { return Ok(Vec::new()) };
-        let (pending, services) = (self.applied.update(&config), config.take_services());
-        if let Some(latest) = &mut *self.latest.lock() {
-            *latest = in_effect(latest, &config);
-        }
+        let services = config.take_services();
+        let pending = self.record(&config);
         self.store.set_volumes(&config.disks.volumes);
         let digest = config.services_digest;
         let mut notes = self.settings.reload(config);

@@ -225,6 +225,26 @@ async fn the_node_goes_on_however_the_new_process_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn after_a_failed_restart_reloaded_changes_hold_and_pending_ones_still_wait() {
+    let mut scene = Scene::new().await;
+    let node = scene.node("").start().await;
+    let changes = format!(
+        "[[rules]]\nrespond = 202\n[functions]\ncalls_max = 7\n[relay]\nenabled = false\n\
+         [log]\naccess = 'full'\naccess_file = {:?}",
+        scene.dir.path()
+    );
+    fs::write(node.dir().join("starling.toml"), format!("{}{changes}", scene.config)).unwrap();
+    let before = starling(&["reload", "--admin", &node.admin_url()]).await;
+    let failed = scene.try_restart(&node).await;
+    assert!(failed.code == Some(1) && failed.stderr.contains("takes over"), "{failed:?}");
+
+    node.send(Site::get("/1k/1")).await.expect_status(202);
+    let status = node.admin_json("/v1/status").await.to_string();
+    assert!(status.contains("`functions.calls_max` has changed"), "{status}");
+    assert_eq!(starling(&["reload", "--admin", &node.admin_url()]).await.stdout, before.stdout);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_overlap_ends_at_its_limit_or_at_a_signal() {
     for limit in ["1ms", "1h"] {
         let mut scene = Scene::new().await;
