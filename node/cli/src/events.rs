@@ -3,7 +3,10 @@
 //! Filters and log lines name a module by its path in the `starling` library, such as `starling::region::member`,
 //! whichever crate holds it.
 
-use std::io::{self, IsTerminal, Write};
+use std::{
+    fmt::Display,
+    io::{self, IoSlice, IsTerminal, Write},
+};
 
 use starling_app::config::{LogFormat, LogSettings};
 use starling_base::output::is_journal;
@@ -66,7 +69,7 @@ fn library_path(target: &str) -> Option<String> {
 struct Stderr {
     target: String,
     is_journal: bool,
-    /// What gives each line its priority in the journal: see sd-daemon(3).
+    /// The [`priority`] of each line, which is empty outside the journal.
     prefix: &'static str,
 }
 
@@ -78,13 +81,7 @@ impl MakeWriter<'_> for Stderr {
     }
 
     fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
-        let prefix = match *event.level() {
-            _ if !self.is_journal => "",
-            Level::ERROR => "<3>",
-            Level::WARN => "<4>",
-            Level::INFO => "<6>",
-            _ => "<7>",
-        };
+        let prefix = if self.is_journal { priority(*event.level()) } else { "" };
         Self { target: event.target().to_owned(), is_journal: self.is_journal, prefix }
     }
 }
@@ -95,7 +92,7 @@ impl Write for Stderr {
         if let Some(path) = library_path(&self.target) {
             text = renamed(&text, &self.target, &path).into();
         }
-        io::stderr().write_all(prefixed(self.prefix, &text).as_bytes())?;
+        write_lines(io::stderr().lock(), self.prefix, &text)?;
         Ok(line.len())
     }
 
@@ -104,9 +101,38 @@ impl Write for Stderr {
     }
 }
 
-/// Puts a prefix before each line of a text.
-pub(crate) fn prefixed(prefix: &str, text: &str) -> String {
-    text.split_inclusive('\n').flat_map(|line| [prefix, line]).collect()
+/// Writes why the node ends, whether or not its log is set up.
+pub(crate) fn report_failure(cause: impl Display) {
+    let prefix = if is_journal() { priority(Level::ERROR) } else { "" };
+    // There is nowhere to report this error.
+    let _ = write_lines(io::stderr().lock(), prefix, &format!("{cause}\n"));
+}
+
+/// The prefix that gives a line its priority in the journal: see sd-daemon(3).
+fn priority(level: Level) -> &'static str {
+    match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    }
+}
+
+/// Writes each line with its prefix in one call, because a former process may share the stream.
+fn write_lines(mut out: impl Write, prefix: &str, text: &str) -> io::Result<()> {
+    if prefix.is_empty() {
+        return out.write_all(text.as_bytes());
+    }
+    for line in text.split_inclusive('\n') {
+        let parts = [prefix.as_bytes(), line.as_bytes()];
+        // `write_all` completes a short or interrupted write, and reports a lasting error.
+        let mut written = out.write_vectored(&parts.map(IoSlice::new)).unwrap_or(0);
+        for part in parts {
+            out.write_all(&part[written.min(part.len())..])?;
+            written = written.saturating_sub(part.len());
+        }
+    }
+    Ok(())
 }
 
 /// A text line has the target before the message, and a JSON line has it in a member after the message.
@@ -160,6 +186,13 @@ mod tests {
                 assert_eq!(is_enabled, path.starts_with(&prefix), "{prefix} and {target}");
             }
         }
+    }
+
+    #[test]
+    fn each_line_in_the_journal_has_its_priority() {
+        let mut out: Vec<u8> = Vec::new();
+        write_lines(&mut out, priority(Level::WARN), "one\ntwo\n").unwrap();
+        assert_eq!(out, b"<4>one\n<4>two\n");
     }
 
     #[test]

@@ -8,11 +8,11 @@ use starling_app::{
     config::{self, LogFormat, flags::NodeOptions},
     restart::Inheritance,
 };
-use starling_base::output::{causes, complain, is_journal};
+use starling_base::output::causes;
 
 use super::{
     Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
-    events::{log_to_stderr, prefixed},
+    events::{log_to_stderr, report_failure},
     show,
 };
 
@@ -30,7 +30,7 @@ pub(super) fn run(options: &NodeOptions) -> Result<u8, ClientError> {
     let config = match config::load(&sources) {
         Ok(config) => config,
         Err(error) => {
-            report_failure(&error.to_string());
+            report_failure(&error);
             inheritance.report_failure(error.to_string());
             return Ok(FAILED);
         }
@@ -50,21 +50,17 @@ pub(super) fn run(options: &NodeOptions) -> Result<u8, ClientError> {
     let ended = app::run_command(&runtime, config, sources, &mut inheritance);
     if let Err(error) = &ended {
         let cause = causes(error);
-        report_failure(&if is_json {
-            json!({ "level": "ERROR", "message": cause }).to_string()
+        if is_json {
+            report_failure(json!({ "level": "ERROR", "message": cause }));
         } else {
-            format!("starling: {cause}")
-        });
+            report_failure(format_args!("starling: {cause}"));
+        }
         inheritance.report_failure(cause);
     }
 
     // A thread that is blocked on a hung disk cannot be cancelled.
     runtime.shutdown_timeout(END_TIMEOUT);
     Ok(if ended.is_ok() { DONE } else { FAILED })
-}
-
-fn report_failure(text: &str) {
-    complain(prefixed(if is_journal() { "<3>" } else { "" }, text));
 }
 
 pub(super) async fn ready(options: ClientOptions) -> Result<u8, ClientError> {
