@@ -42,7 +42,7 @@ pub(super) fn run(command: ConfigCommand) -> u8 {
 
 fn check_host(file: &Path) -> u8 {
     let name = file.display();
-    if let Err(error) = host::preflight(file, None).and_then(doctor::ensure_no_failure) {
+    if let Err(error) = host::preflight(file, None).and_then(host::ensure_no_failure) {
         complain(format_args!("{}\n{name}: a node would not start on this machine", causes(&error)));
         return FAILED;
     }

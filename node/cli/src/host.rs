@@ -15,7 +15,7 @@ use nix::unistd::{Gid, Uid, User, getegid, geteuid, getgrouplist, getgroups, set
 use starling_admin::admin::Finding;
 use starling_app::{
     config::{self, Override, PACKAGED_FILE, Sources, flags::NodeOptions},
-    doctor::Preflight,
+    doctor::{self, Preflight},
     join::Membership,
 };
 use starling_base::{memory::patterns, output::complain, text};
@@ -130,6 +130,11 @@ pub(super) fn preflight(file: &Path, enrolment: Option<Enrolment<'_>>) -> anyhow
         None => check_files(&sources),
     };
     Ok(begun?.finish(open_files_max(file)))
+}
+
+/// Prints the warnings of a preflight, and makes an error of its failures.
+pub(super) fn ensure_no_failure(findings: Vec<Finding>) -> anyhow::Result<()> {
+    doctor::ensure_no_failure(findings, |warning| complain(format_args!("starling: note: {warning}")))
 }
 
 /// Prints the notes of the configuration, and begins its preflight.

@@ -14,7 +14,6 @@ use nix::unistd::geteuid;
 use starling_admin::admin::Severity;
 use starling_app::{
     config::{self, Given, PACKAGED_FILE},
-    doctor,
     join::{self, Fixed, Member, Membership, Request, Unanswered, config_file},
 };
 use starling_base::{
@@ -332,7 +331,7 @@ impl Machine {
                 finding.severity = Severity::Warning;
             }
         }
-        doctor::ensure_no_failure(findings)
+        host::ensure_no_failure(findings)
     }
 
     /// Writes the configuration unless the operator has one, and checks it.
@@ -377,7 +376,7 @@ impl Machine {
         let checked = host::preflight(&self.file, None).and_then(|mut findings| {
             // The operator has seen the warnings when the machine joined.
             findings.retain(|finding| finding.severity == Severity::Failure);
-            doctor::ensure_no_failure(findings)
+            host::ensure_no_failure(findings)
         });
         checked.context("the machine is a member, but its node is not restarted")?;
         print_line("restarting the node");

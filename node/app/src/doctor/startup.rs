@@ -5,11 +5,7 @@ use std::{fs, os::unix::fs::MetadataExt, path::Path};
 use anyhow::ensure;
 use nix::unistd::{AccessFlags, eaccess, geteuid};
 use starling_admin::admin::{Finding, Severity};
-use starling_base::{
-    access_log::Access,
-    identity::KEY_FILE,
-    output::{causes, complain},
-};
+use starling_base::{access_log::Access, identity::KEY_FILE, output::causes};
 use starling_rocksdb::formats;
 
 use super::{
@@ -82,15 +78,15 @@ impl Preflight {
     }
 }
 
-/// Prints the warnings, and makes an error of the failures.
-pub fn ensure_no_failure(findings: Vec<Finding>) -> anyhow::Result<()> {
+/// Passes each warning to `warn`, and makes an error of the failures.
+pub fn ensure_no_failure(findings: Vec<Finding>, warn: impl Fn(&str)) -> anyhow::Result<()> {
     let mut failures = Vec::new();
     for Finding { severity, problem, detail, remedy, .. } in findings {
         let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
         let line = format!("{problem}{detail}: {remedy}");
         match severity {
             Severity::Failure => failures.push(line),
-            Severity::Warning => complain(format_args!("starling: note: {line}")),
+            Severity::Warning => warn(&line),
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));

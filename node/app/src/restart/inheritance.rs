@@ -38,7 +38,7 @@ impl Inheritance {
     pub(crate) fn await_turn(&mut self, config: &Config) -> anyhow::Result<()> {
         let Some(former) = &self.former else { return Ok(()) };
         let findings = doctor::Preflight::begin(config).finish(Some(Machine::current().open_files));
-        doctor::ensure_no_failure(findings)?;
+        doctor::ensure_no_failure(findings, |warning| tracing::warn!("{warning}"))?;
         former.send(&Message::Checked { pid: std::process::id() }, None)?;
         loop {
             match former.receive(None).context("the former process has not handed over")? {

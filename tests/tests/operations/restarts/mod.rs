@@ -245,6 +245,21 @@ async fn after_a_failed_restart_reloaded_changes_hold_and_pending_ones_still_wai
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_missing_volume_is_logged_and_prevents_no_restart() {
+    let mut scene = Scene::new().await;
+    let node =
+        scene.node(&format!("[store]\nvolumes = [{:?}]", scene.dir.path().join("absent"))).start().await;
+    assert_eq!(scene.try_restart(&node).await.code, Some(0));
+    until("the log has the warning", async || {
+        let log = node.stderr();
+        let is_logged =
+            log.lines().any(|line| line.contains("WARN") && line.contains("cannot use the volume"));
+        if is_logged { Ok(()) } else { Err(log) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_overlap_ends_at_its_limit_or_at_a_signal() {
     for limit in ["1ms", "1h"] {
         let mut scene = Scene::new().await;
