@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, SocketAddr, UdpSocket},
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -254,6 +254,12 @@ impl Machine {
             self.data.display()
         );
         let mesh = self.options.mesh.unwrap_or(member.mesh);
+        // The node never replaces an address of the command line, so a wrong one would fail each later start.
+        if mesh != member.mesh && !self.options.no_restart {
+            UdpSocket::bind((mesh.ip(), 0)).with_context(|| {
+                format!("nothing is changed, because --mesh {mesh} is no address of this machine")
+            })?;
+        }
         // An address that the mesh saw belongs to the former listener.
         let kept = if fixed.advertise || mesh == member.mesh { member.advertise } else { None };
         let advertise = self.options.advertise.or(kept);

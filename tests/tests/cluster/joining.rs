@@ -202,6 +202,9 @@ async fn a_new_node_takes_only_the_keys_of_the_mesh_and_joins_only_if_it_can_sta
     for key in ["admin.tokens", "anycast.bgp", "certificates", "node.admin", "store.volumes"] {
         assert!(joined.stderr.contains(key), "{key} is not reported as left out: {joined:?}");
     }
+    let moved =
+        starling(&["join", &token, "--mesh=192.0.2.11:7000", "--config", file.to_str().unwrap()]).await;
+    assert!(moved.code == Some(1) && moved.stderr.contains("nothing is changed"), "{moved:?}");
     let toml = fs::read_to_string(&file).unwrap();
     assert!(!toml.contains("192.0.2.") && !toml.contains(first.dir().to_str().unwrap()), "{toml}");
     let second = Node::builder().name("edge-7").toml(toml).start_in(dir).await;
