@@ -108,7 +108,9 @@ impl Running {
             let _ = timeout(limit, stopped).await;
             tracing::warn!("the former process breaks off the responses that it has not finished");
             overlap.end();
-            link.iter().for_each(|link| link.overlap().end());
+            if let Some(link) = &link {
+                link.overlap().end();
+            }
             std::future::pending().await
         };
         let peers = OptionFuture::from(core.mesh.take().map(|mesh| mesh.close()));

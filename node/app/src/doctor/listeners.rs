@@ -36,6 +36,10 @@ pub(super) fn unusable(addresses: Vec<Wanted>, data: &Path) -> Vec<Finding> {
         let error = wanted.bind().err()?;
         Some((wanted, error))
     }));
+    // The kernel's tables list every connection, which takes long on a busy machine.
+    if refused.is_empty() {
+        return Vec::new();
+    }
     let ports = Vec::from_iter(refused.iter().map(|(wanted, _)| wanted.address.port()));
     let sockets = sockets::listening(&ports, data);
     refused.iter().filter_map(|(wanted, error)| wanted.explain(error, &sockets, data)).collect()

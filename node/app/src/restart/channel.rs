@@ -40,8 +40,8 @@ impl Channel {
         limit: Option<Duration>,
     ) -> io::Result<(T, Option<OwnedFd>)> {
         self.0.set_read_timeout(limit)?;
-        let (mut text, mut space) =
-            (vec![0; MESSAGE_BYTES_MAX], [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))]);
+        let mut text = vec![0; MESSAGE_BYTES_MAX];
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let received = retry_on_intr(|| {
             recvmsg(&self.0, &mut [IoSliceMut::new(&mut text)], &mut control, RecvFlags::CMSG_CLOEXEC)

@@ -54,14 +54,15 @@ async fn accept(listener: &UnixListener, edge: &Edge) {
         tokio::select! {
             Some(_) = tasks.join_next() => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => tasks.extend(of_own_user(stream).map(|stream| invalidate(stream, edge.clone()))),
+                Ok((stream, _)) => drop(tasks.spawn(invalidate(stream, edge.clone()))),
                 Err(_) => sleep(RETRY_EVERY).await,
             },
         }
     }
 }
 
-async fn invalidate(mut stream: UnixStream, edge: Edge) -> io::Result<()> {
+async fn invalidate(stream: UnixStream, edge: Edge) -> io::Result<()> {
+    let mut stream = of_own_user(stream)?;
     let mut message = Vec::new();
     (&mut stream).take(MESSAGE_BYTES_MAX).read_to_end(&mut message).await?;
     edge.invalidate_written(serde_json::from_slice(&message)?).await;
