@@ -38,6 +38,9 @@ pub trait Gate: Send {
         async { Ok(()) }
     }
 
+    /// Is called each time that an admitted request is about to wait for a peer or the source.
+    fn note_fetch(&mut self, _ask: &Ask) {}
+
     /// Whether a miss could be refused or delayed. The cache then asks the owner before it takes the request for one.
     fn may_stop_miss(&self, _ask: &Ask) -> bool {
         false

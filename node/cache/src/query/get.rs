@@ -57,6 +57,10 @@ impl Query<'_> {
             {
                 return Got::Failed(*refusal);
             }
+            // Nobody waits for the revalidation of an object that is served stale.
+            if step.departure().is_some() && !matches!(step, Step::EvaluateAgain(_)) {
+                gate.note_fetch(self.ask);
+            }
             step = match step {
                 Step::Lookup => Box::pin(self.lookup()).await,
                 Step::Evaluate(object) | Step::EvaluateAgain(object) => {
