@@ -96,6 +96,7 @@ impl Edge {
             checks: check::State::new(),
             derived: Default::default(),
             esi: Default::default(),
+            hints: Default::default(),
             monitor: Arc::default(),
             steering: Steering::default(),
             request_log: RequestLog::new(Arc::clone(&recorder)),

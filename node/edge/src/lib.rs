@@ -8,6 +8,7 @@ mod esi;
 mod exit;
 mod finding;
 pub mod function;
+mod hints;
 mod inspect;
 mod invalidation;
 mod limits;

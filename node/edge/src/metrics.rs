@@ -19,6 +19,7 @@ impl Collector for Edge {
         let counters = self.counters();
         counters.expose(out);
         self.0.node.derived.counters.expose(out);
+        self.0.node.hints.counters.expose(out);
         self.0.node.pacer.counters.expose(out);
         self.0.node.cache.recompression.counters.expose(out);
         self.0.node.cache.writes.counters.expose(out);

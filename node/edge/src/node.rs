@@ -25,6 +25,7 @@ use starling_steering::Steering;
 use crate::{
     check,
     content::{templates, variants::Variants},
+    hints::table::HintTable,
     limits::{limiter::Limiter, overload::Overload, pacer::Pacer},
     log::{recorder::Recorder, requests::RequestLog},
 };
@@ -57,6 +58,7 @@ pub(crate) struct Node {
 
     pub derived: Variants,
     pub esi: templates::Caches,
+    pub hints: HintTable,
     pub monitor: Arc<Monitor>,
     pub steering: Steering,
 

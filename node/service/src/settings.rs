@@ -58,6 +58,8 @@ starling_proto::settings! {
             optional_table::<starling_steering::Settings>().convert(|steering, _| steering.map(Arc::new)),
         /// Its popular objects are [refreshed before they expire, and copied to other PoPs](prefetch.md).
         prefetch: bool = boolean().default(true),
+        /// Nodes learn the styles and scripts of pages, and send them as [early hints](early-hints.md) while the origin works.
+        early_hints: bool = boolean().default(false).since(3),
         /// The edge assembles [pages with includes](esi.md). `false` turns that off.
         esi: Option<bool> = boolean().optional().shown("where the origin announces it"),
         /// A browser that has an earlier version of these files [gets only the difference](dictionaries.md), as with

@@ -2,6 +2,7 @@
 
 mod cache_suite;
 mod combinations;
+mod early_hints;
 mod early_responses;
 mod exchanges;
 mod grpc;

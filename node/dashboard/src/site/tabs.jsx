@@ -347,6 +347,13 @@ function Content({ site, mesh }) {
           names={['esi', 'dictionaries']}
           about="The nodes assemble pages from cached parts, and send only what is new in a script."
         />
+        <Section
+          site={site}
+          title="Early hints"
+          help="reference/early-hints.html"
+          names={['early_hints']}
+          about="Browsers fetch styles and scripts while your server still works on the page."
+        />
       </div>
       <Functions site={site} mesh={mesh} />
     </>

@@ -49,6 +49,7 @@ export const SITE_WORDS = {
   maintenance_allow: ['Addresses that still get in', 'Add your own, to see your work.', { example: '192.0.2.7' }],
   purge_from: ['Servers that may purge', 'Their PURGE requests need no token.', { example: '192.0.2.7' }],
   purge_ids: ['Ids at your former CDN', 'Scripts for that CDN may keep their zone or distribution id.'],
+  early_hints: ['Send early hints', 'The nodes learn them from visitors who are not logged in.'],
   esi: ['Assemble pages from includes (ESI)', 'The nodes fill in each `<esi:include>`.'],
   dictionaries: ['Files that are sent as differences', 'Write * for the version.', { example: '/assets/app.*.js' }],
 

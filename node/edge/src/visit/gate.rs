@@ -7,9 +7,10 @@ use http::StatusCode;
 use starling_base::handler::RequestBody;
 use starling_cache::{Ask, Departure, Gate, Permission};
 use starling_proto::FieldList;
-use starling_service::{rules::Decision, synthetic::Synthetic};
+use starling_service::{rules::Decision, service::Service, synthetic::Synthetic};
 
 use crate::{
+    hints::navigation::Navigation,
     invalidation::Written,
     limits::overload::Admitted,
     pipeline::Pipeline,
@@ -23,6 +24,9 @@ pub struct VisitorGate<'a> {
     passed: Passed,
     /// The request's place among the node's misses.
     pub admitted: Option<Admitted>,
+    /// The service whose early hints the request gets before its first fetch.
+    pub hints_of: Option<&'a Arc<Service>>,
+    pub navigation: Option<Box<Navigation>>,
 }
 
 #[derive(PartialEq)]
@@ -42,7 +46,15 @@ impl<'a> VisitorGate<'a> {
     ) -> Self {
         let passed =
             if firewall::inspects(&ask.service, decision.waf) { Passed::Nothing } else { Passed::Firewall };
-        Self { pipeline, decision, body: Some(body), passed, admitted: None }
+        Self {
+            pipeline,
+            decision,
+            body: Some(body),
+            passed,
+            admitted: None,
+            hints_of: None,
+            navigation: None,
+        }
     }
 
     async fn admit_miss(&mut self, ask: &Ask, departure: Departure) -> Result<(), Box<Synthetic>> {
@@ -98,6 +110,12 @@ impl Gate for VisitorGate<'_> {
             self.pipeline.node.cache.turns.note_excess();
         }
         admitted
+    }
+
+    fn note_fetch(&mut self, ask: &Ask) {
+        if let Some(definition) = self.hints_of.take() {
+            self.navigation = Navigation::begin(self.pipeline, definition, ask, self.decision);
+        }
     }
 
     fn may_stop_miss(&self, ask: &Ask) -> bool {

@@ -294,6 +294,7 @@ impl Received {
             ask: Ask::new(routed, request, requester, Want::Nothing),
             decision,
             sender,
+            navigation: None,
         })
     }
 
@@ -301,7 +302,7 @@ impl Received {
     fn call_function(self, site: Site<'_>, routed: Routed<'_>, index: usize) -> Begun {
         let function = Arc::clone(&site.current.functions[&*site.service.name][index].1);
         let visit = self.into_visit(site, Routed { service: Cow::Borrowed(site.service), ..routed });
-        let Visit { pipeline, service, ask, decision, sender } = &*visit;
+        let Visit { pipeline, service, ask, decision, sender, .. } = &*visit;
         let exchange = pipeline.node.cache.exchange(ask);
         let call =
             Call::new(pipeline.clone(), function, exchange, service, &ask.requester, decision, Some(sender));
@@ -343,7 +344,7 @@ impl Received {
 
 /// Delivers a response that may be a template, have a name that no guard has judged, or make a rule ask again.
 async fn finish(mut visit: Box<Visit>, mut delivery: Delivery) -> Response {
-    let Visit { pipeline, service, ask, decision, sender } = &mut *visit;
+    let Visit { pipeline, service, ask, decision, sender, .. } = &mut *visit;
     if ask.request.method.is_safe()
         && decision.finds_new_name(service, &pipeline.current.load(), &delivery.fields)
     {
@@ -381,11 +382,14 @@ async fn finish(mut visit: Box<Visit>, mut delivery: Delivery) -> Response {
     } else if let Some(page) = sender.parent() {
         page.note_part(exchange, &delivery.fields);
     }
-    visit.exit(delivery)
+    match visit.navigation.take() {
+        Some(navigation) => navigation.finish(delivery, |delivery| visit.exit(delivery)),
+        None => visit.exit(delivery),
+    }
 }
 
 fn route_again(visit: Visit, held: Option<Box<Delivery>>) -> BoxFuture<'static, Response> {
-    let Visit { pipeline, service, ask, mut decision, sender } = visit;
+    let Visit { pipeline, service, ask, mut decision, sender, .. } = visit;
     let mut request = Arc::unwrap_or_clone(ask.request);
     decision.restart(&mut request);
     // The source has had the body.

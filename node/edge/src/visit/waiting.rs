@@ -24,6 +24,7 @@ use crate::{
     check,
     exit::{context::Exit, debug},
     function::call::{Call, Refusal},
+    hints::navigation::Navigation,
     invalidation::Written,
     pipeline::Pipeline,
     subrequest::parent::{Recipient, Sender},
@@ -36,15 +37,20 @@ pub struct Visit {
     pub ask: Ask,
     pub decision: Decision,
     pub sender: Sender,
+    /// It is set if the node may learn early hints from the response.
+    pub navigation: Option<Box<Navigation>>,
 }
 
 impl Visit {
     /// Gets the response from the cache, behind the visitor's gate.
     pub async fn ask_cache(&mut self, body: RequestBody) -> Delivery {
-        let Self { pipeline, ask, decision, .. } = self;
+        let Self { pipeline, service, ask, decision, sender, .. } = self;
         let node = &pipeline.node;
         let needs_access = decision.access_rule(&ask.service, &ask.request).is_some();
         let mut gate = VisitorGate::new(pipeline, ask, decision, body);
+        if service.settings.early_hints && sender.caller == Caller::Client {
+            gate.hints_of = Some(&*service);
+        }
         if needs_access {
             let check = async {
                 gate.admit(ask, Departure::Miss).await?;
@@ -56,6 +62,10 @@ impl Visit {
         }
         let mut got = node.cache.get(ask, &mut gate).await;
         let admitted = gate.admitted.take();
+        if let Some(mut navigation) = gate.navigation.take() {
+            navigation.note_source(&got, &self.ask.service);
+            self.navigation = Some(navigation);
+        }
 
         if self.sender.parent().is_some() {
             self.decision.has_unconfirmed_response = self.may_be_for_one(&got);

@@ -17,7 +17,7 @@ const KEYS: [(u8, &str); 2] = [
          policy.harmless_cookies policy.ttl_max_ms waf.allow_methods waf.allow_content_types \
          waf.allow_extensions waf.allow_headers origin.http_version rules.urgency rules.cache_methods \
          rules.decode origin.sticky origin.ca origin.client_cert origin.client_key origin.s3.session_token \
-         origin.s3.credentials_file rules.redirect_list rules.unset",
+         origin.s3.credentials_file rules.redirect_list rules.unset early_hints",
     ),
 ];
 
