@@ -51,10 +51,12 @@ async function setUp(options) {
   const browsers = {};
   for (const { protocol, port } of options.servers) {
     browsers[protocol] ??= await launchBrowser(protocol);
-    // A browser's first load is slow, and a server may learn from a real navigation.
-    await withNewVisitor(browsers[protocol], async (tab) => {
-      for (const { path } of options.pages) await tab.goto(`https://${HOST}:${port}${path}`);
-    });
+    // A browser's first load is slow, and a server may learn from real navigations. Early hints take two.
+    for (let visit = 0; visit < 2; visit++) {
+      await withNewVisitor(browsers[protocol], async (tab) => {
+        for (const { path } of options.pages) await tab.goto(`https://${HOST}:${port}${path}`);
+      });
+    }
   }
   return { origin, browsers };
 }

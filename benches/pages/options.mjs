@@ -40,7 +40,7 @@ export function readOptions() {
     starling: binary('--starling', values.starling ?? process.env.STARLING_BIN ?? `${TARGET}/release/starling`),
     against: values.against && binary('--against', values.against),
     testbed: binary('--testbed', values.testbed ?? `${TARGET}/release/starling-testbed`),
-    service: values.service ?? '',
+    service: values.service ?? 'early_hints = true',
     out: resolve(values.out ?? `${TARGET}/page-loads`),
   };
 }
