@@ -146,7 +146,7 @@ starling_proto::settings! {
         value: Option<HeaderValue> = header_value().optional(),
     }
 
-    /// The edge compresses responses that the origin sent uncompressed.
+    /// The edge [compresses text](compression.md).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct CompressionSettings {
         /// `false` turns compression off.

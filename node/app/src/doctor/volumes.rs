@@ -1,11 +1,11 @@
 //! Finds the volumes that a node could not use. It starts without them, so they are warnings.
 
-use std::{os::unix::fs::MetadataExt, path::Path, sync::mpsc::sync_channel, thread};
+use std::{path::Path, sync::mpsc::sync_channel, thread};
 
 use anyhow::{Context, ensure};
 use nix::unistd::{AccessFlags, eaccess};
 use starling_admin::admin::Finding;
-use starling_store::VolumeSettings;
+use starling_store::{VOLUME_DIRECTORY, VolumeSettings, share_file_system};
 
 use super::CHECK_TIMEOUT;
 
@@ -34,16 +34,14 @@ pub(super) fn unusable(volumes: &[VolumeSettings], data: &Path) -> Vec<Finding> 
 }
 
 fn check(volume: &VolumeSettings, data: &Path) -> anyhow::Result<()> {
-    let metadata = volume.path.metadata()?;
-    ensure!(metadata.is_dir(), "it is no directory");
+    ensure!(volume.path.metadata()?.is_dir(), "it is no directory");
     if volume.own_disk {
         for other in [Path::new("/"), data] {
-            let is_shared = other.metadata().is_ok_and(|other| other.dev() == metadata.dev());
-            ensure!(!is_shared, "no disk of its own is mounted there");
+            ensure!(!share_file_system(&volume.path, other), "no disk of its own is mounted there");
         }
     }
 
-    let cache = volume.path.join("starling-cache");
+    let cache = volume.path.join(VOLUME_DIRECTORY);
     let written = if cache.is_dir() { &cache } else { &volume.path };
     eaccess(written.as_path(), AccessFlags::W_OK | AccessFlags::X_OK).context("this user cannot write there")
 }

@@ -263,7 +263,7 @@ function Caching({ site }) {
           help="reference/compression.html"
           path="compression"
           names={['enabled']}
-          about="The nodes compress text that the origin sends uncompressed."
+          about="The nodes compress text, and make popular files as small as possible."
         />
         <Section
           site={site}

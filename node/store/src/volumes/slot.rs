@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// The node touches nothing outside this directory. It is absent from a bare mount point, so nothing is written there.
-const DIRECTORY: &str = "starling-cache";
+pub const VOLUME_DIRECTORY: &str = "starling-cache";
 
 /// The interval between checks of a disk, open or not.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -191,7 +191,7 @@ impl Slot {
     /// Blocks.
     fn open(&self, disks: &Disks) -> Result<(Claim, Files), Closed> {
         self.check_mount(&disks.tiers.settings.dir)?;
-        let dir = self.settings.path.join(DIRECTORY);
+        let dir = self.settings.path.join(VOLUME_DIRECTORY);
         if !dir.is_dir() {
             fs::create_dir(&dir)?;
         }
