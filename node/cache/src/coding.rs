@@ -149,18 +149,11 @@ fn encoder_bytes(coding: Coding) -> u64 {
 
 /// Compression is optional, so it leaves room for other bodies. The large encoders give way first.
 pub(crate) fn has_room_for(coding: Coding) -> bool {
-    let quarters = if coding == Coding::Gzip { 3 } else { 2 };
-    coding == Coding::Identity || fits_into_quarters(encoder_bytes(coding), quarters)
-}
-
-/// The memory of a large encoder, if there is room.
-pub(crate) fn lease_for_encoder(bytes: u64) -> Option<Lease> {
-    fits_into_quarters(bytes, 2).then(|| budget().charge(Use::Bodies, bytes))
-}
-
-fn fits_into_quarters(bytes: u64, quarters: u64) -> bool {
     let budget = budget();
-    let fits = budget.used_bytes(Use::Bodies) + bytes <= budget.allowed_bytes(Use::Bodies) / 4 * quarters;
+    let quarters = if coding == Coding::Gzip { 3 } else { 2 };
+    let fits = coding == Coding::Identity
+        || budget.used_bytes(Use::Bodies) + encoder_bytes(coding)
+            <= budget.allowed_bytes(Use::Bodies) / 4 * quarters;
     if !fits {
         budget.note_refusal(Use::Bodies);
     }

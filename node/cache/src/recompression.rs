@@ -7,7 +7,11 @@ use std::{sync::Arc, time::Duration};
 use brotli::enc::BrotliEncoderParams;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
-use starling_base::{machine, memory::Lease, pool::Class};
+use starling_base::{
+    machine,
+    memory::{self, Lease, Use},
+    pool::Class,
+};
 use starling_proto::{
     Key,
     cache::encoding::{self, Coding},
@@ -20,7 +24,7 @@ use tokio::{
 
 use crate::{
     background::Background,
-    coding::{decoded, lease_for_encoder},
+    coding::decoded,
     metrics::RecompressionCounters,
     siblings::{self, Effort},
 };
@@ -34,6 +38,12 @@ const WAITING_MAX: usize = 128;
 const TTL_MS_MIN: i64 = 10_000;
 /// A text of this length takes about half a minute.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
+
+const WINDOW_BITS_MIN: u32 = 16;
+const WINDOW_BITS_MAX: u32 = 24;
+/// The encoder takes about these bytes, and so many times its window.
+const ENCODER_BYTES: u64 = 16 << 20;
+const ENCODER_WINDOWS: u64 = 16;
 
 /// Over time, the work gets one part in so many of the cores.
 const PARTS_OF_CORES: u32 = 20;
@@ -176,10 +186,15 @@ impl CpuBudget {
     }
 }
 
+fn lease(bytes: u64) -> Result<Lease, Skipped> {
+    let mut lease = memory::budget().lease(Use::Codecs);
+    if lease.grow_to(bytes) { Ok(lease) } else { Err(Skipped::Deferred) }
+}
+
 /// Reads what is stored, and fetches nothing.
 async fn read(source: &Object, bytes_max: u64) -> Result<(Vec<Bytes>, Lease), Skipped> {
     let total = source.body.total().filter(|total| *total <= bytes_max).ok_or(Skipped::Unfit)?;
-    let lease = lease_for_encoder(total).ok_or(Skipped::Deferred)?;
+    let lease = lease(total)?;
     let (mut reader, mut chunks) = (source.body.reader(0..total), Vec::new());
     while let Some(chunk) = reader.next().await.map_err(|_| Skipped::Deferred)? {
         chunks.push(chunk);
@@ -202,8 +217,11 @@ fn decode(stored: Vec<Bytes>, coding: Coding, bytes_max: u64) -> Result<Vec<u8>,
 
 fn compress(mut text: &[u8]) -> Result<Bytes, Skipped> {
     // A window that just holds the text saves memory, also in the client. Its last 16 bytes are unusable (RFC 7932 section 9.1).
-    let window_bits = (text.len() + 16).next_power_of_two().ilog2().clamp(16, 24);
-    let _lease = lease_for_encoder((16 << 20) + (16 << window_bits)).ok_or(Skipped::Deferred)?;
+    let useful_bits = (text.len() + 16).next_power_of_two().ilog2().clamp(WINDOW_BITS_MIN, WINDOW_BITS_MAX);
+    let memory_bytes = |bits: u32| text.len() as u64 + ENCODER_BYTES + (ENCODER_WINDOWS << bits);
+    let fits = |bits: &u32| memory_bytes(*bits) <= memory::budget().use_bytes_max() / 2;
+    let window_bits = (WINDOW_BITS_MIN..=useful_bits).rfind(fits).ok_or(Skipped::Unfit)?;
+    let _lease = lease(memory_bytes(window_bits))?;
     let settings = BrotliEncoderParams {
         quality: 11,
         lgwin: window_bits.cast_signed(),

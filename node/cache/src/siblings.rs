@@ -61,7 +61,7 @@ pub fn smallest<'v>(variants: &'v Variants, object: &Object, wish: Wish) -> Opti
     let bytes = |object: &Object| object.body.total().unwrap_or(u64::MAX);
     made_from(variants, object)
         .filter(|sibling| wish.takes(sibling.coding))
-        .min_by_key(|sibling| bytes(sibling))
+        .min_by_key(|sibling| (!sibling.body.is_whole(), bytes(sibling)))
         .filter(|sibling| !wish.is_source_encoded || bytes(sibling) < bytes(object))
 }
 

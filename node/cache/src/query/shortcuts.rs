@@ -11,7 +11,7 @@ use starling_outcomes::{
     upstream_kind::UpstreamKind,
 };
 use starling_proto::{
-    cache::reuse::FetchReason,
+    cache::{precondition, reuse::FetchReason},
     purge::Subject,
     ring::{Candidate, Hop, shard_key},
     wire::{self, Found, FullLookup},
@@ -164,6 +164,9 @@ impl Query<'_> {
             Delivery { status: StatusCode::OK, fields, body: ClientBody::empty(), result, ttl_s };
         if self.exchange().apply_preconditions(&mut response, asked_ms) {
             response.body = ClientBody::full(found.body);
+        } else if precondition::lists_weakened(&request.fields, "if-none-match") {
+            // The client holds other bytes than the origin's, whichever form the owner has.
+            precondition::weaken_etag(&mut response.fields);
         }
         Some(response)
     }

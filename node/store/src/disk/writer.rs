@@ -202,7 +202,12 @@ impl DiskWriter {
         }
         for object in objects {
             object.set_unrecorded(false);
-            tiers.settle(object);
+            // A settled body forgets its slices, which the record of a newer head still needs.
+            let is_freshened = object.is_dropped()
+                && object.body.object().is_some_and(|newest| !Arc::ptr_eq(&newest, object));
+            if !is_freshened {
+                tiers.settle(object);
+            }
         }
     }
 

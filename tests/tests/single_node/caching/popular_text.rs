@@ -214,6 +214,12 @@ async fn every_node_serves_the_best_form_until_a_purge_at_any() {
         origin.answer(pages(&text, etag).await);
         mesh.node(purging).purge(json!({"hosts": [HOST]})).await;
         mesh.converged().await;
+        // A client that holds the best form must not get a strong tag for it from a node that has only the origin's gzip.
+        let held = format!("W/{}-starling\"", etag.trim_end_matches('"'));
+        for node in mesh.running().chain(mesh.running()) {
+            let again = get_with(node, "/gzip", &[BROWSER, ("if-none-match", &held)]).await;
+            assert_eq!(again.expect_status(304).joined("etag"), held);
+        }
         for node in mesh.running() {
             for target in TARGETS {
                 best_form(node, target, &text).await;
