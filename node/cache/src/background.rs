@@ -23,7 +23,7 @@ impl Background {
     }
 
     /// Starts work that a shutdown does not wait for.
-    pub(crate) fn spawn_optional(&self, work: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn_optional(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(self.draining.clone().run_until_cancelled_owned(Box::pin(work)));
     }
 

@@ -238,3 +238,20 @@ async fn every_purge_removes_the_hints_at_every_node() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_links_of_an_assembled_page_are_no_hints() {
+    let (origin, node) = site("").await;
+    origin.answer(|request| match request.path() {
+        "/assembled" => private_page()
+            .header("surrogate-control", "content=\"ESI/1.0\"")
+            .body("<esi:include src=\"/personal\"/>"),
+        _ => private_page(),
+    });
+    for visitor in [1, 2] {
+        assert_eq!(send(&node, navigation("/assembled", visitor)).await.text(), HTML);
+        // A sample of that page would have begun before this one.
+        sample(&node, navigation("/plain", visitor)).await;
+    }
+    assert_eq!([hints(&node, "/assembled").await, hints(&node, "/plain").await], ["", HINT]);
+}

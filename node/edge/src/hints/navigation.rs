@@ -104,7 +104,7 @@ impl Navigation {
         let response = exit(delivery);
         self.note_status(response.status);
         if is_page(response.status, &response.fields) {
-            cache.background.spawn(self.sample.read(response.fields.clone(), prefix, place));
+            cache.background.spawn_optional(self.sample.read(response.fields.clone(), prefix, place));
         }
         response
     }

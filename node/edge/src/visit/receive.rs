@@ -344,7 +344,7 @@ impl Received {
 
 /// Delivers a response that may be a template, have a name that no guard has judged, or make a rule ask again.
 async fn finish(mut visit: Box<Visit>, mut delivery: Delivery) -> Response {
-    let Visit { pipeline, service, ask, decision, sender, .. } = &mut *visit;
+    let Visit { pipeline, service, ask, decision, sender, navigation } = &mut *visit;
     if ask.request.method.is_safe()
         && decision.finds_new_name(service, &pipeline.current.load(), &delivery.fields)
     {
@@ -369,6 +369,8 @@ async fn finish(mut visit: Box<Visit>, mut delivery: Delivery) -> Response {
     let exchange = pipeline.node.cache.exchange(ask);
     // A page assembles the templates among its fragments itself.
     if is_template(&delivery.fields) && (sender.parent().is_none() || sender.caller.is_function()) {
+        // Fragments have their own credentials, guards and purges, so their links must not become hints.
+        *navigation = None;
         let caller = if sender.caller == Caller::Operator { Caller::Operator } else { Caller::Fragment };
         let service = Arc::clone(service);
         let page =
