@@ -52,6 +52,9 @@ fn restart(options: &RestartOptions) -> anyhow::Result<u8> {
     loop {
         match next_report()? {
             Progress::Checked => complain("the new process has passed its checks, and takes over"),
+            Progress::NotReady => complain(
+                "starling: note: the node is not ready yet; see `starling status` before the next restart",
+            ),
             Progress::Failed { cause } => bail!(cause),
             Progress::Done { pid } => {
                 print_line(format_args!("restarted as process {pid}"));

@@ -19,7 +19,7 @@ use starling_base::{
 use starling_bucket::Buckets;
 use starling_cache::{
     Cache, CacheParts, MeshParts,
-    writes::{PassOn, Write, WrittenUrl},
+    writes::{PassOn, PassedWrite, Write},
 };
 use starling_cluster::purges::Purges;
 use starling_firewall::Firewall;
@@ -248,17 +248,26 @@ impl Edge {
         }
     }
 
-    /// Sends the URLs of all later writes to the process that takes over.
+    /// Sends all later writes to the process that takes over.
     #[doc(hidden)]
     pub fn pass_writes_on(&self, pass_on: PassOn) {
         self.0.node.cache.writes.successor.get_or_init(|| pass_on);
     }
 
-    /// Invalidates the URLs that a former process has passed on.
+    /// Invalidates what a former process has passed on.
     #[doc(hidden)]
     #[starling_base::boxed]
-    pub async fn invalidate_written(&self, urls: Vec<WrittenUrl>) {
-        self.0.node.cache.writes.invalidate(Write { urls, has_hidden_names: true, is_read_next: true }).await;
+    pub async fn invalidate_written(&self, write: PassedWrite) {
+        let node = &self.0.node;
+        match write {
+            PassedWrite::Urls(urls) => {
+                node.cache
+                    .writes
+                    .invalidate(Write { urls, has_hidden_names: true, is_read_next: true })
+                    .await;
+            }
+            PassedWrite::Groups { service, names } => node.invalidate_groups(&service, &names).await,
+        }
     }
 
     /// Waits up to `limit` for running fills, then cancels the rest. Call it after the last request.

@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use starling_base::handler::Request;
 use starling_cache::{
     Ask,
-    writes::{Write, WrittenUrl},
+    writes::{PassedWrite, Write, WrittenUrl},
 };
 use starling_proto::{
     FieldList,
@@ -36,14 +36,22 @@ impl Node {
     pub async fn invalidate(&self, protection: &Protection, written: Written<'_>) {
         self.invalidate_targets(protection, &written).await;
 
-        // RFC 9875 section 3: the response may invalidate groups, which are logged as a purge by tag.
         let Written { ask, status, fields, .. } = written;
-        for groups in invalidate::groups(&ask.request.method, status, fields).chunks(Purge::SELECTORS_MAX) {
+        self.invalidate_groups(&ask.service.name, &invalidate::groups(&ask.request.method, status, fields))
+            .await;
+    }
+
+    /// RFC 9875 section 3: a response may invalidate groups, which are logged as a purge by tag.
+    pub async fn invalidate_groups(&self, service: &str, groups: &[String]) {
+        let passed = || PassedWrite::Groups { service: service.to_owned(), names: groups.to_vec() };
+        if groups.is_empty() || self.cache.writes.leave_to_successor(passed).await {
+            return;
+        }
+        for groups in groups.chunks(Purge::SELECTORS_MAX) {
             let selectors = groups.iter().cloned().map(Selector::Tag).collect();
-            let order = Purge { service: ask.service.settings.name.clone(), selectors, mode: Mode::Hard };
+            let order = Purge { service: service.to_owned(), selectors, mode: Mode::Hard };
             if let Err(error) = self.purges.purge_without_receipt(order).await {
-                let request_id = ask.requester.request_id;
-                tracing::error!(%error, url = %ask.key.url, request_id, "what the origin has changed could not be invalidated");
+                tracing::error!(%error, service, ?groups, "what the origin has changed could not be invalidated");
             }
         }
     }

@@ -31,7 +31,10 @@ mod visit;
 mod wanted;
 
 pub use starling_base::handler::{self as types, Scheme};
-pub use starling_cache::{MeshParts, MeshSettings, writes::WrittenUrl};
+pub use starling_cache::{
+    MeshParts, MeshSettings,
+    writes::{PassedWrite, WrittenUrl},
+};
 pub use starling_outcomes::{
     advice::Advice,
     cache_result::Outcome,

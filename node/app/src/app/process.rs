@@ -5,7 +5,9 @@ use std::{net::SocketAddr, path::PathBuf};
 use anyhow::Context;
 use futures_util::{FutureExt, future::OptionFuture};
 use serde_json::json;
+use starling_admin::admin::DrainBody;
 use starling_base::{
+    channels::seen,
     listen::{PassedSocket, inherited},
     output::{is_journal, print_line},
     tasks::Tasks,
@@ -27,6 +29,7 @@ use crate::{
         watchdog::Watchdog,
     },
     restart::{Inheritance, Progress, Request, Requests, Successor, writes},
+    routing::set_draining,
 };
 
 /// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.
@@ -81,7 +84,14 @@ async fn serve(
         Process::start(config, started, inheritance.as_deref().map_or(&[], Inheritance::sockets)).await?;
     if let Some(inheritance) = inheritance {
         process.listen(&node);
-        inheritance.report_start();
+        if let Some(report_ready) = inheritance.report_start() {
+            let mut has_started = node.core.has_started.subscribe();
+            node.core.tasks.start_until(&node.core.stop, async move {
+                if seen(&mut has_started, |has_started| *has_started).await.is_ok() {
+                    report_ready();
+                }
+            });
+        }
     }
     process.report_ready(&node);
     let ended = process.serve(node).await;
@@ -93,7 +103,8 @@ struct Process {
     log_format: LogFormat,
     data: PathBuf,
     requests: Option<Requests>,
-    /// The nodes that only finish their responses. A failed restart leaves one beside the running node.
+    /// The nodes that only finish their responses. A failed restart leaves one beside the running node, and one that
+    /// succeeds adds the wait for its successor.
     retired: JoinSet<()>,
     stopping: CancellationToken,
     terminate: Signal,
@@ -198,6 +209,7 @@ impl Process {
         };
         request.tell(&Progress::Checked);
         node.core.audit.record_own("restart", None, format!("by the local user {}", request.user));
+        let was_draining = *node.core.draining.borrow();
         node.hand_over(self.data.clone()).await;
         // The admin API has taken reloads until now.
         let (config, started) = node.reload.fallback().expect("the node of a process has sources");
@@ -215,11 +227,23 @@ impl Process {
                 pid = successor.pid,
                 "a new process runs the node, and this one finishes its responses"
             );
-            request.tell(&Progress::Done { pid: successor.pid });
+            // A loop over all machines must not take the next node out of its load balancer before this one is back.
+            self.retired.spawn(async move {
+                if !successor.becomes_ready().await {
+                    request.tell(&Progress::NotReady);
+                }
+                request.tell(&Progress::Done { pid: successor.pid });
+            });
             return Ok(None);
         };
         match Self::start(config, started, &successor.sockets).await {
             Ok(node) => {
+                if was_draining {
+                    let (routes, drain) =
+                        (node.routing.reloader().routes(), DrainBody { pop: false, force: true });
+                    // It fails only for a node that stops.
+                    let _ = set_draining(routes, node.core.draining.clone(), true, drain).await;
+                }
                 self.listen(&node);
                 self.report_ready(&node);
                 request.refuse(&error);

@@ -73,8 +73,8 @@ impl Running {
         let _ = (&mut self.admin).await;
         let core = &self.core;
         let tasks = core.response_tasks.clone();
-        core.edge.pass_writes_on(Box::new(move |urls| {
-            tasks.spawn(writes::send(data.clone(), urls)).map(drop).boxed()
+        core.edge.pass_writes_on(Box::new(move |write| {
+            tasks.spawn(writes::send(data.clone(), write)).map(drop).boxed()
         }));
         core.edge.flush_writes().await;
         core.leave_mesh().await;

@@ -4,7 +4,7 @@
 //!
 //! | when | message |
 //! | --- | --- |
-//! | `/readyz` succeeds | `READY=1` |
+//! | the listeners serve | `READY=1` |
 //! | any reload | `RELOADING=1`, then `READY=1` |
 //! | the node drains | `STOPPING=1`, and how long that may take |
 //! | four times in each `WATCHDOG_USEC` | `WATCHDOG=1`, while the runtime makes progress |

@@ -55,14 +55,14 @@ impl Inheritance {
         &self.sockets
     }
 
-    /// Blocks until the service manager knows this process.
-    pub(crate) fn report_start(&mut self) {
+    /// Blocks until the service manager knows this process. The returned function reports that the node is ready.
+    pub(crate) fn report_start(&mut self) -> Option<impl FnOnce() + use<>> {
         self.sockets.clear();
-        if let Some(former) = self.former.take() {
-            // The node runs, also if the former process has ended meanwhile.
-            let _ = former.send(&Message::Started, None).and_then(|()| former.receive::<Message>(None));
-            service_manager::set_main(true);
-        }
+        let former = self.former.take()?;
+        // The node runs, also if the former process has ended meanwhile.
+        let _ = former.send(&Message::Started, None).and_then(|()| former.receive::<Message>(None));
+        service_manager::set_main(true);
+        Some(move || drop(former.send(&Message::Ready, None)))
     }
 
     pub fn report_failure(self, cause: String) {

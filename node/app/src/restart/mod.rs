@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | takes a [`Request`], and runs its own command line again | reads its configuration, and checks the host: `checked` |
 //! | gives up the mesh and the store, and sends each `socket`, then `start` | opens them: `started` |
-//! | names it to the service manager: `main` | speaks for the service |
+//! | names it to the service manager: `main` | speaks for the service, and catches up with the mesh: `ready` |
+//! | answers the request | |
 //!
 //! The new process may say `failed` at any step. The next release must understand these messages, and those of a request and of [`writes`].
 
@@ -45,6 +46,7 @@ enum Message {
     Start,
     Started,
     Main,
+    Ready,
     Failed { cause: String },
 }
 
@@ -73,6 +75,7 @@ fn listen(data: &Path, purpose: &str, kind: Type) -> io::Result<UnixListener> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use starling_edge::PassedWrite;
 
     use super::{Message::*, *};
 
@@ -86,6 +89,7 @@ mod tests {
                 Start,
                 Started,
                 Main,
+                Ready,
                 Failed { cause: cause() }
             ]),
             json!([
@@ -94,11 +98,18 @@ mod tests {
                 { "step": "start" },
                 { "step": "started" },
                 { "step": "main" },
+                { "step": "ready" },
                 { "step": "failed", "cause": "why" },
             ])
         );
         let written = starling_edge::WrittenUrl { service: "site".to_owned(), url: "a/b".to_owned() };
-        assert_eq!(json!(written), json!({ "service": "site", "url": "a/b" }));
+        let groups = PassedWrite::Groups { service: "site".to_owned(), names: vec!["c".to_owned()] };
+        assert_eq!(
+            json!(PassedWrite::Urls(vec![written])),
+            json!({ "urls": [{ "service": "site", "url": "a/b" }] })
+        );
+        assert_eq!(json!(groups), json!({ "groups": { "service": "site", "names": ["c"] } }));
+        assert_eq!(json!(Progress::NotReady), json!({ "step": "not_ready" }));
         assert_eq!(
             json!([Progress::Checked, Progress::Done { pid: 7 }, Progress::Failed { cause: cause() }]),
             json!([{ "step": "checked" }, { "step": "done", "pid": 7 }, { "step": "failed", "cause": "why" }])

@@ -30,8 +30,14 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 #[serde(tag = "step", rename_all = "snake_case")]
 pub enum Progress {
     Checked,
-    Done { pid: u32 },
-    Failed { cause: String },
+    /// The new process runs the node, but has not become ready in time. `Done` follows.
+    NotReady,
+    Done {
+        pid: u32,
+    },
+    Failed {
+        cause: String,
+    },
 }
 
 pub(crate) struct Requests(UnixListener);

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::{DETACH, Message, channel::Channel, own_command};
 use crate::process::service_manager;
 
-/// The time for the checks, and again for the start. Clients wait during the latter.
+/// The time for the checks, for the start, and to become ready. Clients wait during the start.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for a killed process to end, and for a port to become free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,6 +78,11 @@ impl Successor {
                 Err(error)
             }
         }
+    }
+
+    /// Waits until it has what the mesh has, and asks for traffic.
+    pub async fn becomes_ready(&self) -> bool {
+        matches!(self.receive(STEP_TIMEOUT).await, Ok(Message::Ready))
     }
 
     pub fn terminate(&self) {

@@ -1,10 +1,10 @@
-//! The URLs of writes that end in a former process go to the current one, which has the cache and the mesh to invalidate them in.
+//! The URLs and groups of writes that end in a former process go to the current one, which has the cache and the mesh to invalidate them in.
 
 use std::{io, path::PathBuf, time::Duration};
 
 use nix::unistd::geteuid;
 use socket2::{Domain, Socket, Type};
-use starling_edge::{Edge, WrittenUrl};
+use starling_edge::{Edge, PassedWrite};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{UnixListener, UnixStream},
@@ -20,13 +20,13 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const SEND_TIMEOUT: Duration = Duration::from_secs(90);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
-/// Returns when the current process has invalidated the URLs.
-pub async fn send(data: PathBuf, urls: Vec<WrittenUrl>) {
+/// Returns when the current process has invalidated what was written.
+pub async fn send(data: PathBuf, write: PassedWrite) {
     let attempt = || async {
         let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
         socket.connect(&address_of(&data, PURPOSE)?)?;
         let mut stream = of_own_user(UnixStream::from_std(socket.into())?)?;
-        stream.write_all(&serde_json::to_vec(&urls)?).await?;
+        stream.write_all(&serde_json::to_vec(&write)?).await?;
         stream.shutdown().await?;
         stream.read_u8().await
     };
@@ -36,7 +36,7 @@ pub async fn send(data: PathBuf, urls: Vec<WrittenUrl>) {
         }
     };
     if timeout(SEND_TIMEOUT, until_taken).await.is_err() {
-        tracing::warn!(?urls, "no process has taken these written URLs, so purge them");
+        tracing::warn!(?write, "no process has invalidated what a request has changed, so purge it");
     }
 }
 

@@ -24,5 +24,5 @@ pub(crate) mod spread;
 pub use self::{
     marks::WrittenUrl,
     notice::METHOD,
-    spread::{PassOn, Write, Writes},
+    spread::{PassOn, PassedWrite, Write, Writes},
 };

@@ -8,6 +8,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use starling_base::{clock::Clock, trust::Trust};
 use starling_cluster::purges::Purges;
 use starling_proto::{
@@ -44,8 +45,16 @@ const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// times it knows exactly.
 const SPREAD_MS: u64 = 2_000;
 
-/// Sends written URLs to another process. They arrive also if the future is dropped.
-pub type PassOn = Box<dyn Fn(Vec<WrittenUrl>) -> BoxFuture<'static, ()> + Send + Sync>;
+/// What a write invalidates, in the form that goes to the process which has taken over.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PassedWrite {
+    Urls(Vec<WrittenUrl>),
+    Groups { service: String, names: Vec<String> },
+}
+
+/// Sends a write to another process. It arrives also if the future is dropped.
+pub type PassOn = Box<dyn Fn(PassedWrite) -> BoxFuture<'static, ()> + Send + Sync>;
 
 pub struct Writes {
     store: Store,
@@ -183,16 +192,23 @@ impl Writes {
         reply.await.map(notice::reply).map_err(|_| Refusal::Draining)
     }
 
+    /// Passes a write on once a hand-over has begun. Returns whether this process has nothing left to invalidate.
+    pub async fn leave_to_successor(&self, write: impl FnOnce() -> PassedWrite) -> bool {
+        let Some(pass_on) = self.successor.get() else { return false };
+        let passed = pass_on(write());
+        let is_handed_over = self.store.is_handed_over();
+        if is_handed_over {
+            let _ = timeout(SUCCESSOR_WAIT_MAX, passed).await;
+        }
+        is_handed_over
+    }
+
     /// Invalidates the URLs of a write at this node, and begins to do so at all others.
     ///
     /// It waits for the nodes of this region if the writer may look at the result. A beacon or an API call does not.
     pub async fn invalidate(self: &Arc<Self>, write: Write) {
-        if let Some(pass_on) = self.successor.get() {
-            let passed = pass_on(write.urls.clone());
-            if self.store.is_handed_over() {
-                let _ = timeout(SUCCESSOR_WAIT_MAX, passed).await;
-                return;
-            }
+        if self.leave_to_successor(|| PassedWrite::Urls(write.urls.clone())).await {
+            return;
         }
         let (sender, noted) = oneshot::channel();
         let writes = Arc::clone(self);

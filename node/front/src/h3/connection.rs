@@ -30,6 +30,8 @@ const CANCELLED_MAX: u32 = 256;
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The interval between idle checks after GOAWAY.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// Beside a successor nothing hurries a close, so the end of a response outlasts an outage of about this length.
+const QUIET_TIME_IN_OVERLAP: Duration = Duration::from_secs(10);
 /// New requests are accepted for this long after GOAWAY. Later ones are rejected unprocessed.
 const GOODBYE_TIME: Duration = Duration::from_secs(5);
 
@@ -196,8 +198,9 @@ impl Connection {
             self.idle_since = Instant::now();
             return false;
         }
+        let quiet_time = if shared.overlap.has_begun() { QUIET_TIME_IN_OVERLAP } else { LOOK_AGAIN };
         match self.goodbye {
-            Some(since) => since.max(self.idle_since).elapsed() >= LOOK_AGAIN,
+            Some(since) => since.max(self.idle_since).elapsed() >= quiet_time,
             None if self.idle_since.elapsed() >= shared.limits.idle_timeout => {
                 shared.counters.timeout_idle.increment();
                 self.send_goaway().await;

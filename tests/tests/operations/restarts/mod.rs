@@ -95,6 +95,7 @@ impl Scene {
             output = self.try_restart(node) => assert_eq!(output.code, Some(0), "{}", output.stderr),
             () = visit => {}
         }
+        node.admin_get("/readyz").await.expect_status(200);
     }
 
     /// Any 18 numbers in a row cover each kind of body over each protocol, fetched before or not.
@@ -225,7 +226,7 @@ async fn the_node_goes_on_however_the_new_process_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_failed_restart_reloaded_changes_hold_and_pending_ones_still_wait() {
+async fn after_a_failed_restart_a_drain_and_reloaded_changes_hold_and_pending_ones_still_wait() {
     let mut scene = Scene::new().await;
     let node = scene.node("").start().await;
     let changes = format!(
@@ -235,7 +236,9 @@ async fn after_a_failed_restart_reloaded_changes_hold_and_pending_ones_still_wai
     );
     fs::write(node.dir().join("starling.toml"), format!("{}{changes}", scene.config)).unwrap();
     let before = starling(&["reload", "--admin", &node.admin_url()]).await;
+    assert_eq!(starling(&["drain", "--admin", &node.admin_url()]).await.code, Some(0));
     let failed = scene.try_restart(&node).await;
+    node.admin_get("/readyz").await.expect_status(503);
     assert!(failed.code == Some(1) && failed.stderr.contains("takes over"), "{failed:?}");
 
     node.send(Site::get("/1k/1")).await.expect_status(202);
@@ -312,12 +315,18 @@ async fn a_write_that_ends_in_the_former_process_invalidates_the_cache_of_the_ne
     let (begun, rest) = put.split_at(put.len() - 1);
     writer.write(begun).await.unwrap();
     node.send(Site::get("/plain/1")).await;
+    scene.origin.answer(|_| Reply::cacheable("old").header("cache-groups", "\"lists\""));
+    node.send(Site::get("/list")).await;
     scene.restart(&node).await;
-    assert!(node.send(Site::get("/plain/1")).await.is_hit());
-    scene.origin.answer(|_| Reply::cacheable("new"));
+    for target in ["/plain/1", "/list"] {
+        assert!(node.send(Site::get(target)).await.is_hit());
+    }
+    scene.origin.answer(|_| Reply::cacheable("new").header("cache-group-invalidation", "\"lists\""));
     writer.write(rest).await.unwrap();
     writer.read_response("PUT").await.unwrap().expect_status(200);
-    assert_eq!(node.send(Site::get("/plain/1")).await.text(), "new");
+    for target in ["/plain/1", "/list"] {
+        assert_eq!(node.send(Site::get(target)).await.text(), "new", "{target}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
