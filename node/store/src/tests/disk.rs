@@ -94,6 +94,22 @@ async fn variants_are_bounded_in_memory_and_on_disk() {
 }
 
 #[tokio::test]
+async fn a_body_that_is_freshened_before_its_record_is_written_reaches_the_disk() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    let (object, mut writer) = store.begin(new("small", &store, Some(1_000)));
+    store.commit(&object).await;
+    writer.push(content(3, 1_000)).await.expect("pushes");
+    writer.finish().await.expect("finishes");
+    store.freshen(&object, head(NOW + 9), store.stamp()).await.expect("it is still there");
+    store.flush().await;
+    let store = reopen(store, dir.path()).await;
+    let found = find(&store, "small").await.expect("is stored");
+    assert_eq!(found.head.response_ms, NOW + 9);
+    assert_eq!(read_all(&found).await.expect("reads"), content(3, 1_000));
+}
+
+#[tokio::test]
 async fn a_freshened_head_is_what_is_found_before_and_after_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
