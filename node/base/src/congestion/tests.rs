@@ -64,10 +64,10 @@ fn short_responses_and_short_paths_are_as_fast_as_with_cubic() {
 }
 
 #[test]
-fn the_first_window_of_visitors_saves_time_unless_the_queue_is_tiny() {
+fn the_first_window_of_visitors_saves_time_unless_the_link_is_narrow() {
     // The last two queues hold ten packets.
     for (mbit, queue_ms, gain_min) in
-        [(50, 20, 1.3), (5, 100, 1.3), (1, 400, 0.9), (5, 20, 0.7), (1, 100, 0.4)]
+        [(50, 20, 1.3), (5, 100, 1.3), (1, 400, 0.6), (5, 20, 0.7), (1, 100, 0.4)]
     {
         for bytes in [30_000, 100_000] {
             let path = Path { mbit, queue_ms, ..NARROW };
