@@ -247,7 +247,7 @@ mod tests {
             sleep(Duration::from_secs(86_400)).await;
             let (begun, mut worked) = (Instant::now(), 0_u64);
             while begun.elapsed() < Duration::from_secs(3_600) {
-                budget.spend(sleep(Duration::from_secs(1))).await;
+                budget.spend(async { sleep(Duration::from_secs(1)).await }).await;
                 worked += 1;
             }
             assert!(worked.abs_diff(seconds) <= 1, "{cores} cores: {worked} s");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use http::header::CONTENT_ENCODING;
 use starling_outcomes::cache_result::Outcome;
 use starling_proto::{NodeId, cache::reuse::FetchReason, purge::Purged};
 use starling_store::Object;
@@ -48,7 +49,9 @@ impl Cache {
     pub async fn compress(self: Arc<Self>, mut ask: Ask) {
         let mut query = Query::new(&self, &mut ask);
         let Some(object) = query.find_servable().await else { return };
-        if object.body.total().is_some_and(|total| total <= COMPRESSED_BYTES_MAX)
+        // The response may have been replaced since the lookup.
+        if !object.head.headers.has(&CONTENT_ENCODING)
+            && object.body.total().is_some_and(|total| total <= COMPRESSED_BYTES_MAX)
             && let Some(wish) = query.exchange().wish()
             && let Err(Unmade(coding)) = encode::find(query.exchange(), &object, wish)
         {
