@@ -47,6 +47,8 @@ pub(in super::super) struct Extents {
     pub(super) offer: Option<super::lead::Offer>,
     /// Some of its slices have passed through `transit`.
     pub is_in_transit: bool,
+    /// The position of the reader that looked last.
+    pub read_at: u64,
     /// A reader has ended.
     pub was_read: bool,
     /// The disk has no slice of it and no record that it replaces, so it needs no record.

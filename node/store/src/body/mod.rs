@@ -388,6 +388,15 @@ impl Body {
         self.0.readers.load(Relaxed) > 0
     }
 
+    /// Only the position of a lone reader is known.
+    pub(super) fn may_have_reader_before(&self, offset: u64) -> bool {
+        match self.0.readers.load(Relaxed) {
+            0 => false,
+            1 => self.with_extents(|extents| extents.read_at < offset) == Some(true),
+            _ => true,
+        }
+    }
+
     /// Once its readers have left, its slices in transit give way to those that somebody waits for.
     fn yield_transit(&self) {
         let is_left =
@@ -460,7 +469,10 @@ impl Body {
             }
             ReadState::Bytes(bytes.slice(position as usize..end as usize))
         };
-        self.on(whole, |extents| extents.look(position, end, (born, hop)))
+        self.on(whole, |extents| {
+            extents.read_at = position;
+            extents.look(position, end, (born, hop))
+        })
     }
 }
 

@@ -126,7 +126,7 @@ impl Evictor {
                     start: slice.start,
                     bytes: &bytes,
                     service: &record.service,
-                    is_in_memory: false,
+                    is_read_soon: true,
                 })
                 && let Some(place) = self.log.lock().append(&[again]).pop()
             {

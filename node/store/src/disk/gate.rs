@@ -293,7 +293,11 @@ impl Gate {
         }
     }
 
-    fn free(&self) -> u64 {
+    pub(super) fn is_queue_full(&self) -> bool {
+        self.queued.load(Relaxed) >= self.queued_max
+    }
+
+    pub(super) fn free(&self) -> u64 {
         self.limit().saturating_sub(self.used.load(Relaxed) + self.queued.load(Relaxed))
     }
 

@@ -3,7 +3,7 @@
 //! Records count against the cap with the segment that was active when they were written, so responses without a body
 //! fill segments and go with them, too.
 //!
-//! Nothing is synced: the page cache survives `kill -9`, and checksums detect writes torn by a power cut.
+//! Nothing is synced: what the kernel has survives `kill -9`, and checksums detect writes torn by a power cut.
 //!
 //! After a failed write, the log backs off. New slices stay in memory meanwhile.
 //!
@@ -15,18 +15,15 @@
 
 use std::{
     collections::BTreeMap,
-    fs::File,
-    io::{self, IoSlice},
+    io,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
-use starling_base::memory::budget;
-
 use super::{
     Disk, LOOK_EVERY,
+    appender::{Appender, Layout},
     free_space::{RESERVE_BYTES, Space},
-    page_cache::PageCache,
     segment_bytes,
     segments::Size,
     usable_bytes,
@@ -40,6 +37,10 @@ use crate::{
 /// How long after a failed write the next is tried.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
+/// If the queue fills up during a direct write, the page cache takes the writes for so many times as long. It absorbs bursts, and the
+/// kernel keeps a distant device busier than one write at a time does.
+const PAUSE_PER_DIRECT_WRITE: u32 = 4;
+
 /// The minimum interval between repeats of a log message.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
@@ -51,7 +52,8 @@ pub(super) struct Log {
     /// The cap for segments and records. It shrinks as the index grows, or to fit a quota.
     disk_bytes_max: u64,
     active: Option<Active>,
-    page_cache: PageCache,
+    /// No write is direct before this time.
+    direct_from: Instant,
     /// The first segment whose eviction has not begun.
     pub oldest: u32,
     /// The first segment that was not deleted.
@@ -67,7 +69,7 @@ pub(super) struct Log {
 
 struct Active {
     id: u32,
-    file: Arc<File>,
+    appender: Appender,
     size: Size,
     /// The cost of its records as the index has it.
     saved_cost: u64,
@@ -79,8 +81,8 @@ pub(super) struct NewSlice<'a> {
     pub start: u64,
     pub bytes: &'a [u8],
     pub service: &'a str,
-    /// Whether its next readers find it in the memory tier.
-    pub is_in_memory: bool,
+    /// It would soon be read back from the device, so it goes through the page cache.
+    pub is_read_soon: bool,
 }
 
 impl Log {
@@ -94,7 +96,7 @@ impl Log {
             disk,
             disk_bytes_max,
             active: None,
-            page_cache: PageCache::new(budget().limit_bytes()),
+            direct_from: Instant::now(),
             oldest,
             kept_from,
             shared_bytes: BTreeMap::new(),
@@ -107,7 +109,7 @@ impl Log {
         log
     }
 
-    /// Appends slices, with one write for each segment. Returns their places, which end where the disk fails.
+    /// Appends slices, with one write for each segment and kind. Returns their places, which end where the disk fails.
     pub fn append(&mut self, slices: &[NewSlice<'_>]) -> Vec<SliceLocation> {
         let mut places = Vec::with_capacity(slices.len());
         while places.len() < slices.len()
@@ -118,25 +120,29 @@ impl Log {
         places
     }
 
-    /// Appends at least one slice, and stops when the segment is full.
+    /// Appends at least one slice, and stops when the segment is full or `is_read_soon` changes.
     fn append_to_active(&mut self, slices: &[NewSlice<'_>]) -> Option<Vec<SliceLocation>> {
         let segment = self.active().filter(|_| !self.disk.is_resting())?;
-        let active = self.active.as_ref()?;
-        let (mut size, mut offsets, mut parts) = (active.size, Vec::new(), Vec::new());
-        for NewSlice { bytes, .. } in slices {
-            offsets.push(size.file as u32);
-            parts.push(IoSlice::new(bytes));
-            size.file += bytes.len() as u64;
+        let (active, is_read_soon) = (self.active.as_ref()?, slices[0].is_read_soon);
+        let (file_bytes, mut size, mut parts) = (active.size.file, active.size, Vec::new());
+        for slice in slices.iter().take_while(|slice| slice.is_read_soon == is_read_soon) {
+            parts.push(slice.bytes);
+            size.file += slice.bytes.len() as u64;
             if self.is_full(size) {
                 break;
             }
         }
-        let is_in_memory = slices.iter().all(|slice| slice.is_in_memory);
-        let append = || self.page_cache.append(&active.file, active.size.file, &mut parts, is_in_memory);
-        let written = self.disk.watched(append);
+        let may_be_direct =
+            !is_read_soon && active.appender.can_write_directly() && Instant::now() >= self.direct_from;
+        // No fill has reserved space for the padding.
+        let layout = Layout::direct(file_bytes, &parts)
+            .filter(|layout| may_be_direct && layout.end - size.file <= self.disk.gate.free())
+            .unwrap_or_else(|| Layout::cached(file_bytes, &parts));
+        let written = self.write(&layout)?;
         // Bytes left by a failed write count against the cap too.
-        self.volume.meters.written.add(size.file - active.size.file);
-        for slice in &slices[..offsets.len()] {
+        self.volume.meters.written.add(layout.end - file_bytes);
+        self.grow(Size { file: layout.end - size.file, records: 0 }, slices[0].service);
+        for slice in &slices[..parts.len()] {
             self.grow(Size { file: slice.bytes.len() as u64, records: 0 }, slice.service);
         }
         if let Err(mut error) = written {
@@ -147,15 +153,27 @@ impl Log {
             self.failed(&error);
             return None;
         }
-        // The write has brought the bytes into the CPU's cache.
-        let sums = slices.iter().map(|slice| checksum(slice.body, slice.start, slice.bytes));
-        Some(
-            offsets
-                .into_iter()
-                .zip(sums)
-                .map(|(offset, sum)| SliceLocation { segment, offset, sum })
-                .collect(),
-        )
+        let places = slices.iter().zip(layout.slices).map(|(slice, (offset, _))| SliceLocation {
+            segment,
+            offset: offset as u32,
+            sum: checksum(slice.body, slice.start, slice.bytes),
+        });
+        Some(places.collect())
+    }
+
+    /// `None` without an active segment.
+    fn write(&mut self, layout: &Layout<'_>) -> Option<io::Result<()>> {
+        let appender = &mut self.active.as_mut()?.appender;
+        if !layout.is_direct {
+            return Some(self.disk.watched(|| appender.write(layout)));
+        }
+        // This wait does not make the disk slow. It is that only if the page cache does not help either.
+        let (_operation, since) = (self.disk.health.writes.begin(), Instant::now());
+        let written = appender.write(layout);
+        if self.disk.gate.is_queue_full() {
+            self.direct_from = Instant::now() + PAUSE_PER_DIRECT_WRITE * since.elapsed();
+        }
+        Some(written)
     }
 
     fn is_full(&self, size: Size) -> bool {
@@ -208,8 +226,9 @@ impl Log {
         self.active = None;
         self.give_back()?;
         self.measure_space()?;
-        let (id, file) = self.disk.watched(|| self.disk.segments.create(self.kept_from.max(self.oldest)))?;
-        self.active = Some(Active { id, file, size: Size::default(), saved_cost: 0 });
+        let (id, appender) =
+            self.disk.watched(|| self.disk.segments.create(self.kept_from.max(self.oldest)))?;
+        self.active = Some(Active { id, appender, size: Size::default(), saved_cost: 0 });
         Ok(())
     }
 

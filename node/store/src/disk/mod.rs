@@ -4,11 +4,11 @@
 //! never race. The [`gate`] limits what enters the queue, and the [`evictor`] makes room beside it. Readers access the
 //! [`segments`] directly.
 
+mod appender;
 mod evictor;
 mod free_space;
 mod gate;
 mod log;
-mod page_cache;
 mod read_pool;
 pub(super) mod records;
 mod segment;

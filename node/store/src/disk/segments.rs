@@ -1,4 +1,4 @@
-//! Segment files, which contain only body slices.
+//! Segment files, which contain only body slices, and zeros that align them.
 //!
 //! One writer appends to a segment, and it is deleted as a whole. Slice locations are in the index, so opening the
 //! store reads no segment. After a restart, writing starts in a new segment. Unrecorded slices are reclaimed with their
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use starling_base::machine::Machine;
 
-use super::segment::Segment;
+use super::{appender::Appender, segment::Segment};
 use crate::record::{SliceLocation, SliceRecord};
 
 /// Why a slice could not be read.
@@ -89,14 +89,14 @@ impl Segments {
     }
 
     /// A new segment after all others.
-    pub fn create(&self, oldest: u32) -> io::Result<(u32, Arc<File>)> {
+    pub(super) fn create(&self, oldest: u32) -> io::Result<(u32, Appender)> {
         // Requests take this lock, so it is not held while the disk may hang.
         let id = self.sizes.lock().last_key_value().map_or(oldest, |(last, _)| last + 1).max(oldest);
         let options = OpenOptions::new().read(true).write(true).create_new(true).clone();
         let file = Arc::new(options.open(self.path(id))?);
         self.set_size(id, Size::default());
         self.open.insert(id, Segment::new(file.clone()));
-        Ok((id, file))
+        Ok((id, Appender::new(file, &self.path(id))))
     }
 
     pub fn set_size(&self, id: u32, size: Size) {

@@ -1,7 +1,5 @@
 //! A token bucket for written bytes.
 
-use std::time::Duration;
-
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -17,12 +15,6 @@ impl WriteBudget {
     pub fn new(bytes_per_day: u64, now: Instant) -> Self {
         let burst = bytes_per_day as f64 / 24.0;
         Self { burst, bytes_per_s: 23.0 * burst / 86_400.0, state: Mutex::new((burst, now)) }
-    }
-
-    /// All of `bytes` can be spent at once, and accrue again in this time.
-    pub fn refilled(bytes: u64, time: Duration, now: Instant) -> Self {
-        let burst = bytes as f64;
-        Self { burst, bytes_per_s: burst / time.as_secs_f64(), state: Mutex::new((burst, now)) }
     }
 
     pub fn balance(&self, now: Instant) -> u64 {
@@ -46,6 +38,8 @@ impl WriteBudget {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,6 @@
 //! Carries out the jobs of a disk in order, and runs its [`Evictor`].
 //!
-//! The slices of a batch take one write, and its records another. The slices go first, so no record refers to unwritten bytes.
+//! The slices of a batch take a write or two, and its records another. The slices go first, so no record refers to unwritten bytes.
 
 use std::{io, sync::Arc, time::Instant};
 
@@ -18,14 +18,19 @@ use super::{
 };
 use crate::{CachedHead, Object, purges::Purges, record::SliceRecord, tiers::Tiers, volumes::Volume};
 
-/// A batch ends with so many jobs or bytes, so that its writes stay short.
+/// A batch ends with so many jobs, or bytes for the page cache, so that its writes hold a core only briefly.
 const BATCH_JOBS: usize = 64;
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_CACHED_BYTES: u64 = 256 << 10;
+/// A direct write waits for the device, so a longer one is faster. It takes at most this part of the queue, whose rest keeps fills going.
+const BATCH_BYTES: u64 = 2 << 20;
+const BATCHES_PER_QUEUE: u64 = 8;
 
 #[derive(Default)]
 struct Batch {
-    slices: Vec<QueuedSlice>,
-    bytes: usize,
+    /// Each with whether it is read soon.
+    slices: Vec<(QueuedSlice, bool)>,
+    bytes: u64,
+    cached_bytes: u64,
     /// Each has another key, since a record depends on the others of its key.
     objects: Vec<Arc<Object>>,
 }
@@ -93,10 +98,13 @@ impl DiskWriter {
     /// Works until no more jobs come. Meanwhile a new job wakes nobody.
     fn drain(&self, mut first: Option<Job>, queue: &mut mpsc::Receiver<Job>, stop: &CancellationToken) {
         let (disk, mut batch, mut since) = (&self.records.volume.disk, Batch::default(), Instant::now());
+        let queue_bytes = self.records.volume.settings.write_queue_bytes_max;
+        let bytes_max = (queue_bytes / BATCHES_PER_QUEUE).clamp(BATCH_CACHED_BYTES, BATCH_BYTES);
         loop {
             let (mut log, mut jobs) = (self.log.lock(), 0);
             while jobs < BATCH_JOBS
-                && batch.bytes < BATCH_BYTES
+                && batch.bytes < bytes_max
+                && batch.cached_bytes < BATCH_CACHED_BYTES
                 && let Some(job) = first.take().or_else(|| queue.try_recv().ok())
             {
                 self.execute(job, &mut batch, &mut log);
@@ -140,8 +148,15 @@ impl DiskWriter {
                 Err(error) => tracing::warn!(%error, "the cache could not make room on the disk"),
             },
             Job::Slice(slice) => {
-                batch.bytes += slice.buf.as_slice().len();
-                batch.slices.push(slice);
+                let bytes = slice.buf.as_slice().len() as u64;
+                let is_in_memory =
+                    slice.keep || self.records.tiers.memory.has_slice(slice.body.id(), slice.start);
+                let is_read_soon = !is_in_memory && slice.body.may_have_reader_before(slice.start + bytes);
+                batch.bytes += bytes;
+                if is_read_soon {
+                    batch.cached_bytes += bytes;
+                }
+                batch.slices.push((slice, is_read_soon));
             }
             Job::Record(object) => batch.objects.push(object),
             Job::Admit { key, permit } => {
@@ -162,16 +177,17 @@ impl DiskWriter {
 
     /// Writes a batch, and leaves it empty.
     fn commit(&self, batch: &mut Batch, log: &mut Log) {
-        let services: Vec<_> = batch.slices.iter().map(|slice| slice.body.service()).collect();
-        let slices = batch.slices.iter().zip(&services).map(|(slice, service)| NewSlice {
+        batch.slices.sort_by_key(|(_, is_read_soon)| *is_read_soon);
+        let services: Vec<_> = batch.slices.iter().map(|(slice, _)| slice.body.service()).collect();
+        let slices = batch.slices.iter().zip(&services).map(|((slice, is_read_soon), service)| NewSlice {
             body: slice.body.id(),
             start: slice.start,
             bytes: slice.buf.as_slice(),
             service: service.as_deref().unwrap_or_default(),
-            is_in_memory: slice.keep || self.records.tiers.memory.has_slice(slice.body.id(), slice.start),
+            is_read_soon: *is_read_soon,
         });
         let mut places = log.append(&slices.collect::<Vec<_>>()).into_iter();
-        for QueuedSlice { body, start, buf, keep, permit } in batch.slices.drain(..) {
+        for (QueuedSlice { body, start, buf, keep, permit }, _) in batch.slices.drain(..) {
             match places.next() {
                 Some(place) => body.place(start, place),
                 None if keep => {}
@@ -182,7 +198,7 @@ impl DiskWriter {
             }
             drop(permit);
         }
-        batch.bytes = 0;
+        (batch.bytes, batch.cached_bytes) = (0, 0);
         if !batch.objects.is_empty() {
             self.record(&batch.objects, None, log);
             batch.objects.clear();
@@ -232,7 +248,7 @@ impl DiskWriter {
                     start: 0,
                     bytes: &bytes,
                     service: &object.service,
-                    is_in_memory: true,
+                    is_read_soon: false,
                 };
                 let place = log.append(&[whole]).pop()?;
                 slices.push(SliceRecord { start: 0, len: bytes.len() as u32, place });

@@ -1,6 +1,7 @@
 //! A node with several disks, which fail, hang, fill, leave and return.
 
 mod machine;
+mod page_cache;
 mod sendfile;
 
 use std::{
@@ -243,7 +244,8 @@ async fn a_small_body_without_a_validator_is_not_cut_short_by_its_disk() {
     let file = paths("plain", 1);
     site.read(&node, &file).await;
     assert!(node.stop().await.success());
-    machine.run("truncate --size -1 b/starling-cache/segments/*.seg").await;
+    // Less than a page of padding may follow the body.
+    machine.run("truncate --size -4096 b/starling-cache/segments/*.seg").await;
     node.restart().await;
     assert_eq!(site.read(&node, &file).await, 1);
 }
