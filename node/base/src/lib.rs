@@ -37,8 +37,6 @@ pub mod trust;
 mod tunnel;
 pub mod turns;
 pub mod watched;
-#[doc(hidden)]
-pub mod writes;
 
 /// Boxes the future of an `async fn`, so that its own crate compiles it. Otherwise each crate that awaits it compiles it again,
 /// with all that it awaits in turn.

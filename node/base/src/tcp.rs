@@ -85,7 +85,7 @@ pub fn bound_buffer_if_near(socket: &TcpStream) {
 }
 
 /// Takes a connection within the local network off BBR, unless the operator has chosen that. BBR sends at about the rate that it
-/// has measured, so nearly each burst of packets waits for a timer. On such a path that costs more CPU than the packets do.
+/// has measured, so nearly each burst of packets waits for a timer. Such a path does not need that, and downloads pay for it with CPU.
 #[doc(hidden)]
 pub fn leave_bbr_if_local(stream: &TcpStream) {
     let socket = SockRef::from(stream);

@@ -105,7 +105,6 @@ impl Recorder {
             }
             Box::new((client_span(context, &request), Instant::now()))
         });
-        starling_base::writes::line_up().await;
         let fetched = match mesh {
             Some(mesh) if service.pool.is_remote() => {
                 mesh.peers.send_to_origin(service, request, is_cacheable).await

@@ -11,10 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use starling_base::{
-    handler::{BodyError, ClientBody, Response},
-    writes::line_up,
-};
+use starling_base::handler::{BodyError, ClientBody, Response};
 use tokio::time::Instant;
 
 use super::{
@@ -38,9 +35,6 @@ pub(super) const DISCARD_BYTES_MAX: u64 = 64 << 10;
 
 /// Bodies up to here are copied behind their heads: the kernel takes one piece quicker than two.
 const COPIED_BYTES_MAX: usize = 1 << 10;
-
-/// Longer bodies would push each other out of the CPU's caches while they wait to be written.
-const LINED_UP_BYTES_MAX: u64 = 16 << 10;
 
 /// Chunks that are ready share a write, also with the last chunk, up to this length.
 const GATHERED_BYTES_MAX: usize = 32 << 10;
@@ -80,9 +74,6 @@ impl<T: Transport> Responder<'_, T> {
             true => Persistence::KeepAlive,
         };
         write::head(&mut self.wire.output, status, &mut response.fields, framing, persistence);
-        if response.body.bytes().is_some_and(|bytes| bytes <= LINED_UP_BYTES_MAX) {
-            line_up().await;
-        }
         self.body(framing, &mut response.body).await?;
         Ok(keep_alive && !self.is_input_broken)
     }
