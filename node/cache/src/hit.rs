@@ -137,10 +137,13 @@ impl Exchange<'_> {
             now,
         );
         let find_sibling = |wish| {
-            if !siblings::has_best(variants, stored) {
+            let smallest = siblings::smallest(variants, stored, wish);
+            // Most hits get the best form, and need no second search for it.
+            let gets_best = smallest.is_some_and(|sibling| siblings::is_best(sibling));
+            if !gets_best && !siblings::has_best(variants, stored) {
                 self.count_text(wish, &stored.head, stored.body.id(), now);
             }
-            match siblings::smallest(variants, stored, wish) {
+            match smallest {
                 Some(sibling) if sibling.body.is_whole() => Ok(Some(&**sibling)),
                 Some(_) => Err(Declined::Other),
                 None => self.without_sibling(wish),

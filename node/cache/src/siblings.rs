@@ -29,8 +29,7 @@ pub enum Effort {
 
 impl Effort {
     fn of(sibling: &Object) -> Self {
-        let is_best = sibling.coding == Coding::Brotli && sibling.head.headers.has(&BEST_FORM_NAME);
-        if is_best { Self::Best } else { Self::Quick }
+        if is_best(sibling) { Self::Best } else { Self::Quick }
     }
 }
 
@@ -65,8 +64,12 @@ pub fn smallest<'v>(variants: &'v Variants, object: &Object, wish: Wish) -> Opti
         .filter(|sibling| !wish.is_source_encoded || bytes(sibling) < bytes(object))
 }
 
+pub fn is_best(sibling: &Object) -> bool {
+    sibling.coding == Coding::Brotli && sibling.head.headers.has(&BEST_FORM_NAME)
+}
+
 pub fn has_best(variants: &Variants, object: &Object) -> bool {
-    made_from(variants, object).any(|sibling| Effort::of(sibling) == Effort::Best)
+    made_from(variants, object).any(|sibling| is_best(sibling))
 }
 
 /// The siblings that were made from just this response.
