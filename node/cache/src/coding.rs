@@ -112,6 +112,28 @@ pub fn decoded(coding: Option<&[u8]>, body: Stream) -> Option<Stream> {
     })
 }
 
+/// The start of a body without its coding.
+pub struct Decoded {
+    pub bytes: Vec<u8>,
+    /// The body has ended within the limit, and without an error.
+    pub is_whole: bool,
+}
+
+/// Decodes what `body` yields without waiting, up to its first error or `bytes_max` of output.
+pub fn decode_available(coding: Option<&[u8]>, body: Stream, bytes_max: usize) -> Decoded {
+    let mut bytes: Vec<u8> = Vec::new();
+    let Some(mut output) = decoded(coding, body) else { return Decoded { bytes, is_whole: false } };
+    while bytes.len() <= bytes_max {
+        match output.next().now_or_never() {
+            Some(Some(Ok(chunk))) => bytes.extend_from_slice(&chunk),
+            Some(None) => return Decoded { bytes, is_whole: true },
+            Some(Some(Err(_))) | None => break,
+        }
+    }
+    bytes.truncate(bytes_max);
+    Decoded { bytes, is_whole: false }
+}
+
 /// Holds a lease for as long as the body exists.
 pub fn leased(body: Stream, lease: Lease) -> Stream {
     body.inspect(move |_| {

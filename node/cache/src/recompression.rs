@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use brotli::enc::BrotliEncoderParams;
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use starling_base::{
     machine,
     memory::{self, Lease, Use},
@@ -24,7 +24,7 @@ use tokio::{
 
 use crate::{
     background::Background,
-    coding::decoded,
+    coding::decode_available,
     metrics::RecompressionCounters,
     siblings::{self, Effort},
 };
@@ -138,7 +138,11 @@ impl Recompression {
         let coding = encoding::encoded_as(&source.head.headers).unwrap_or_default();
         let (stored, _lease) = read(&source, bytes_max).await?;
         let turn = Class::Compression.turn(Instant::now() + ADVANCE).await.map_err(|_| Skipped::Deferred)?;
-        let job = move || compress(&decode(stored, coding, bytes_max)?);
+        let job = move || {
+            let stored = stream::iter(stored).map(Ok).boxed();
+            let plain = decode_available(Some(coding.as_str().as_bytes()), stored, bytes_max as usize);
+            if plain.is_whole { compress(&plain.bytes) } else { Err(Skipped::Unfit) }
+        };
         let body = turn.run(job).await.ok_or(Skipped::Unfit)??;
 
         // The response may have been purged, replaced or revalidated meanwhile.
@@ -200,19 +204,6 @@ async fn read(source: &Object, bytes_max: u64) -> Result<(Vec<Bytes>, Lease), Sk
         chunks.push(chunk);
     }
     Ok((chunks, lease))
-}
-
-fn decode(stored: Vec<Bytes>, coding: Coding, bytes_max: u64) -> Result<Vec<u8>, Skipped> {
-    let stored = stream::iter(stored).map(Ok).boxed();
-    let mut chunks = decoded(Some(coding.as_str().as_bytes()), stored).expect("the coding is known");
-    let mut text = Vec::new();
-    while let Some(chunk) = chunks.next().now_or_never().expect("all input is in memory") {
-        text.extend_from_slice(&chunk.map_err(|_| Skipped::Unfit)?);
-        if text.len() as u64 > bytes_max {
-            return Err(Skipped::Unfit);
-        }
-    }
-    Ok(text)
 }
 
 fn compress(mut text: &[u8]) -> Result<Bytes, Skipped> {

@@ -6,11 +6,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use http::{HeaderMap, header::CONTENT_ENCODING};
 use parking_lot::Mutex;
 use starling_base::handler::{BodyError, ClientBody};
-use starling_cache::{Delivery, coding::decoded};
+use starling_cache::{Delivery, coding::decode_available};
 use starling_proto::cache::fields;
 use tokio::{sync::oneshot, time::timeout};
 
@@ -65,15 +65,7 @@ impl Prefix {
         let encoded = Bytes::from(std::mem::take(&mut *self.bytes.lock()));
         // At the end of a truncated input, a decoder would fail and lose its last output.
         let input = stream::iter([Ok::<_, BodyError>(encoded)]).chain(stream::pending()).boxed();
-        let Some(mut output) = decoded(self.coding.as_deref(), input) else { return Vec::new() };
-        let mut plain = Vec::new();
-        while plain.len() < BYTES_MAX
-            && let Some(Some(Ok(chunk))) = output.next().now_or_never()
-        {
-            plain.extend_from_slice(&chunk);
-        }
-        plain.truncate(BYTES_MAX);
-        plain
+        decode_available(self.coding.as_deref(), input, BYTES_MAX).bytes
     }
 }
 
