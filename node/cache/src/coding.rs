@@ -43,21 +43,25 @@ pub fn chunks(mut body: ClientBody) -> Stream {
     stream::unfold(body, |mut body| async move { Some((body.next().await?, body)) }).fuse().boxed()
 }
 
+/// Which responses a service compresses; `None` if it has turned compression off.
+#[inline]
+fn rules_of(service: &Service) -> Option<CompressionRules<'_>> {
+    let CompressionSettings { enabled, bytes_min, bytes_max, ref types } = service.settings.compression;
+    enabled.then_some(CompressionRules { bytes_min, bytes_max, types })
+}
+
 /// Whether edge compression makes this response vary by `Accept-Encoding`.
 pub fn is_compressible(service: &Service, status: u16, headers: &impl Lines, bytes: Option<u64>) -> bool {
-    let CompressionSettings { enabled, bytes_min, bytes_max, ref types } = service.settings.compression;
-    enabled
-        && encoding::compressible(status, headers, bytes, &CompressionRules { bytes_min, bytes_max, types })
-        && !is_template(headers)
+    let Some(rules) = rules_of(service) else { return false };
+    encoding::compressible(status, headers, bytes, &rules) && !is_template(headers)
 }
 
 /// Whether a response in the origin's gzip is a text that the node would have compressed.
 pub(crate) fn is_gzipped_text(service: &Service, fields: &FieldList, bytes: Option<u64>) -> bool {
-    let CompressionSettings { enabled, bytes_min, bytes_max, ref types } = service.settings.compression;
-    enabled
-        && encoding::encoded_as(fields) == Some(Coding::Gzip)
+    let Some(rules) = rules_of(service) else { return false };
+    encoding::encoded_as(fields) == Some(Coding::Gzip)
         && fields.all("content-encoding").count() == 1
-        && CompressionRules { bytes_min, bytes_max, types }.want(first_word(fields, &CONTENT_TYPE), bytes)
+        && rules.want(first_word(fields, &CONTENT_TYPE), bytes)
         && !encoding::is_no_transform(fields)
         && !is_template(fields)
 }
