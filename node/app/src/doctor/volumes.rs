@@ -5,7 +5,7 @@ use std::{path::Path, sync::mpsc::sync_channel, thread};
 use anyhow::{Context, ensure};
 use nix::unistd::{AccessFlags, eaccess};
 use starling_admin::admin::Finding;
-use starling_store::{VOLUME_DIRECTORY, VolumeSettings, share_file_system};
+use starling_store::{VOLUME_DIRECTORY, VolumeSettings};
 
 use super::CHECK_TIMEOUT;
 
@@ -35,11 +35,7 @@ pub(super) fn unusable(volumes: &[VolumeSettings], data: &Path) -> Vec<Finding> 
 
 fn check(volume: &VolumeSettings, data: &Path) -> anyhow::Result<()> {
     ensure!(volume.path.metadata()?.is_dir(), "it is no directory");
-    if volume.own_disk {
-        for other in [Path::new("/"), data] {
-            ensure!(!share_file_system(&volume.path, other), "no disk of its own is mounted there");
-        }
-    }
+    ensure!(!volume.lacks_own_disk(data), "no disk of its own is mounted there");
 
     let cache = volume.path.join(VOLUME_DIRECTORY);
     let written = if cache.is_dir() { &cache } else { &volume.path };

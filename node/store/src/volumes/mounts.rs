@@ -9,6 +9,17 @@ use std::{
     path::Path,
 };
 
+use crate::VolumeSettings;
+
+impl VolumeSettings {
+    /// Whether the volume needs a disk of its own, but lies on the file system of `/` or of the `data` directory; blocks.
+    #[doc(hidden)]
+    pub fn lacks_own_disk(&self, data: &Path) -> bool {
+        let shares_with = |other: &Path| share_file_system(&self.path, other);
+        self.own_disk && (shares_with(Path::new("/")) || shares_with(data))
+    }
+}
+
 /// Compares the file systems of two directories; blocks. Without `/proc`, only their device numbers count.
 pub fn share_file_system(one: &Path, other: &Path) -> bool {
     let device = |dir: &Path| dir.metadata().ok().map(|metadata| metadata.dev());

@@ -218,10 +218,9 @@ impl Slot {
         if !self.settings.own_disk {
             return Ok(());
         }
-        let shares_with = |other: &Path| share_file_system(&self.settings.path, other);
-        let is_mount_point = !shares_with(&self.settings.path.join(".."));
+        let is_mount_point = !share_file_system(&self.settings.path, &self.settings.path.join(".."));
         let is_unmounted = self.was_mount_point.fetch_or(is_mount_point, SeqCst) && !is_mount_point;
-        if is_unmounted || shares_with(Path::new("/")) || shares_with(data) {
+        if is_unmounted || self.settings.lacks_own_disk(data) {
             return Err(Closed::new(State::Missing, "no disk of its own is mounted there"));
         }
         Ok(())
