@@ -22,6 +22,7 @@
 //! All traffic stays on this machine. Setup failures panic, and the results under test are returned.
 
 mod client;
+mod coding;
 mod content;
 mod faults;
 pub mod frames;
@@ -42,6 +43,7 @@ pub use client::{
     CertFiles, Closed, CutShort, End, H2Client, H3Client, H3Stream, Head, RawConn, Request, Response, TestCa,
     connect_tls, get, send, try_send,
 };
+pub use coding::gzip;
 pub use content::{Check, content};
 pub use faults::fault_library;
 pub use load::{Choice, Load, Site, Tally};

@@ -1,9 +1,9 @@
 //! The hints that a node learns from pages: who gets them, what never becomes one, and what removes them.
 
-use async_compression::tokio::write::GzipEncoder;
 use serde_json::json;
-use starling_tests::{H2Client, H3Client, Latch, Mesh, Node, Reply, Request, Response, TestCa, TestOrigin};
-use tokio::io::AsyncWriteExt;
+use starling_tests::{
+    H2Client, H3Client, Latch, Mesh, Node, Reply, Request, Response, TestCa, TestOrigin, gzip,
+};
 
 const HOST: &str = "site.test";
 const HTML: &str = "<html><head><link rel=stylesheet href=/site.css></head><body>";
@@ -110,10 +110,7 @@ async fn the_head_is_read_in_every_coding_and_the_page_stays_whole() {
         assert_eq!(hints(&node, &target).await, HINT, "{coding}");
     }
 
-    let mut encoder = GzipEncoder::new(Vec::new());
-    encoder.write_all(HTML.as_bytes()).await.expect("memory takes it");
-    encoder.shutdown().await.expect("memory takes it");
-    let gzipped = encoder.into_inner();
+    let gzipped = gzip(HTML).await;
     origin.answer(move |_| private_page().header("content-encoding", "gzip").body(gzipped.clone()).chunked());
     for visitor in [1, 2] {
         sample(&node, navigation("/", visitor).header("accept-encoding", "gzip")).await;

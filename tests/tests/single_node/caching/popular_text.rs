@@ -2,10 +2,8 @@
 
 use std::process::Command;
 
-use async_compression::tokio::write::GzipEncoder;
 use serde_json::json;
-use starling_tests::{Mesh, Node, Received, Reply, Response, TestOrigin, require, until, workspace};
-use tokio::io::AsyncWriteExt;
+use starling_tests::{Mesh, Node, Received, Reply, Response, TestOrigin, gzip, require, until, workspace};
 
 use super::{HOST, encoding::decoded, get_with, site, site_with};
 
@@ -16,13 +14,6 @@ const TARGETS: [&str; 2] = ["/plain", "/gzip"];
 
 fn file(path: &str) -> String {
     std::fs::read_to_string(workspace().join(path)).unwrap()
-}
-
-async fn gzip(text: &str) -> Vec<u8> {
-    let mut encoder = GzipEncoder::new(Vec::new());
-    encoder.write_all(text.as_bytes()).await.unwrap();
-    encoder.shutdown().await.unwrap();
-    encoder.into_inner()
 }
 
 async fn pages(text: &str, etag: &'static str) -> impl Fn(&Received) -> Reply + use<> {
