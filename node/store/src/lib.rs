@@ -97,7 +97,7 @@ pub use object::{NewObject, Object, Variants};
 pub use packed::Packed;
 pub use settings::{DiskSettings, Settings, ShareSettings, VolumeSettings, VolumeSize};
 pub use survey::{Survey, Surveyed};
-pub use volumes::{DiskStatus, VOLUME_DIRECTORY, share_file_system};
+pub use volumes::{DiskStatus, VOLUME_DIRECTORY};
 
 use disk::Job;
 use hot_files::HotFiles;

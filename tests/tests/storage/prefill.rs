@@ -2,10 +2,8 @@
 
 use std::{fs, time::SystemTime};
 
-use async_compression::tokio::bufread::GzipEncoder;
 use serde_json::Value;
-use starling_tests::{Mesh, Node, Output, Reply, Request, TestOrigin, send, starling, until};
-use tokio::io::AsyncReadExt;
+use starling_tests::{Mesh, Node, Output, Reply, Request, TestOrigin, gzip, send, starling, until};
 
 const HOST: &str = "site.test";
 
@@ -43,12 +41,6 @@ fn pages(count: usize) -> String {
 
 async fn is_hit(node: &Node, path: &str) -> bool {
     node.get_with(path, &[("host", HOST), ("accept-encoding", "gzip, br")]).await.is_hit()
-}
-
-async fn gzip(text: &str) -> Vec<u8> {
-    let mut packed = Vec::new();
-    GzipEncoder::new(text.as_bytes()).read_to_end(&mut packed).await.unwrap();
-    packed
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -36,7 +36,7 @@ pub(crate) use self::{
     ledger::Ledger,
     volume::{Files, Volume},
 };
-pub use self::{mounts::share_file_system, slot::VOLUME_DIRECTORY, status::DiskStatus};
+pub use self::{slot::VOLUME_DIRECTORY, status::DiskStatus};
 
 use self::{member::Member, outdated::ALL_BODIES, slot::Slot};
 use crate::{Body, CLOSE_TIMEOUT, CachedHead, DiskSettings, VolumeSettings, purges::Purges, tiers::Tiers};

@@ -21,7 +21,7 @@ impl VolumeSettings {
 }
 
 /// Compares the file systems of two directories; blocks. Without `/proc`, only their device numbers count.
-pub fn share_file_system(one: &Path, other: &Path) -> bool {
+pub(super) fn share_file_system(one: &Path, other: &Path) -> bool {
     let device = |dir: &Path| dir.metadata().ok().map(|metadata| metadata.dev());
     device(one).is_some_and(|found| device(other) == Some(found))
         || file_system_of(one).is_some_and(|found| file_system_of(other) == Some(found))

@@ -4,9 +4,9 @@ mod esi;
 mod html;
 mod varnish;
 
-use async_compression::tokio::bufread::GzipEncoder;
-use starling_tests::{Latch, Node, NodeBuilder, Received, Reply, Request, Response, TestCa, TestOrigin};
-use tokio::io::AsyncReadExt;
+use starling_tests::{
+    Latch, Node, NodeBuilder, Received, Reply, Request, Response, TestCa, TestOrigin, gzip,
+};
 
 use crate::caching::encoding;
 
