@@ -245,6 +245,22 @@ async fn readers_of_any_pace_finish_a_body_that_is_neither_admitted_nor_resumabl
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_download_without_a_validator_outlasts_its_eviction() {
+    let library = Library::start(10 * MIB).await;
+    let node = library.node("").start().await;
+    let film = targets("plain", 10 * MIB, 0..1);
+    library.play(&node, &film, 1).await;
+    let mut connection = node.connect().await;
+    let head = connection.begin(&request(&film[0])).await.expect("a head");
+    // Eviction would otherwise spare the film for being popular.
+    node.purge(serde_json::json!({ "service": "plain", "all": true })).await;
+    library.play(&node, &targets("b", 4 * MIB, 0..12), 2).await;
+    let mut check = Check::against(library.bytes.clone());
+    let ended = connection.read_body("GET", &head, |piece| check.push(piece)).await;
+    assert!(ended.is_ok() && check.is_whole(), "{}", check.describe());
+}
+
 /// The objects are chosen to spread evenly, as those of a large library do.
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_keep_a_library_of_over_two_disks() {

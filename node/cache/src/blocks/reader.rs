@@ -58,8 +58,12 @@ impl FillingReader {
     pub fn new(object: Arc<Object>, range: Range<u64>, refill: Option<Arc<Refill>>) -> Self {
         let hop = refill.as_ref().map_or(Hop::Origin, |refill| refill.requester.hop);
         let range = range.start..range.end.min(object.body.total().unwrap_or(u64::MAX));
+        let mut reader = object.body.reader_at(range.clone(), hop);
+        if !refill.as_ref().is_some_and(|refill| is_resumable(&refill.service, &object)) {
+            reader.protect_from_eviction();
+        }
         Self {
-            reader: object.body.reader_at(range.clone(), hop),
+            reader,
             pace: refill
                 .as_ref()
                 .map_or_else(|| Pace::new(false, Instant::now()), |refill| refill.pace(&range)),

@@ -440,8 +440,12 @@ impl Extents {
 
     pub fn take_unrecorded(&mut self, all: bool) -> Vec<SliceRecord> {
         let unrecorded = std::mem::take(&mut self.unrecorded);
+        if all { self.slices_on_disk(0..u64::MAX) } else { unrecorded }
+    }
+
+    pub fn slices_on_disk(&self, range: Range<u64>) -> Vec<SliceRecord> {
         let placed = |s: &Slice| s.place.map(|place| SliceRecord { start: s.start, len: s.len, place });
-        if all { self.slices.iter().filter_map(placed).collect() } else { unrecorded }
+        self.slices[self.overlapping(&range)].iter().filter_map(placed).collect()
     }
 
     /// The bytes of a body that is one held slice, or empty.

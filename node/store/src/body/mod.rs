@@ -338,6 +338,10 @@ impl Body {
         self.with_extents(|extents| extents.take_unrecorded(all)).unwrap_or_default()
     }
 
+    pub(super) fn slices_on_disk(&self, range: Range<u64>) -> Vec<SliceRecord> {
+        self.with_extents(|extents| extents.slices_on_disk(range)).unwrap_or_default()
+    }
+
     pub(super) fn relocate(&self, moved: &[SliceRecord]) {
         self.with_extents(|extents| moved.iter().for_each(|slice| extents.relocate(slice)));
     }

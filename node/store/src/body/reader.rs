@@ -11,6 +11,7 @@ use bytes::Bytes;
 use starling_proto::ring::Hop;
 
 use super::{super::errors::ReadError, Body, ReadState, lead::Lead};
+use crate::disk::Download;
 
 /// Reads a range of a body. It can be dropped at any time.
 #[derive(Debug)]
@@ -31,6 +32,7 @@ pub struct BodyReader {
     /// The end of the last block that it has counted a request for.
     counted_until: u64,
     sent: files::Sent,
+    download: Option<Arc<Download>>,
 }
 
 impl Drop for BodyReader {
@@ -60,6 +62,7 @@ impl BodyReader {
             is_follower: false,
             counted_until: 0,
             sent: files::Sent::default(),
+            download: None,
         };
         if reader.lead.is_none() {
             reader.secure();
@@ -86,6 +89,13 @@ impl BodyReader {
             });
             self.lead = Some(Lead::of(loans.collect()));
         }
+    }
+
+    /// Has eviction spare what this reader has yet to read, because nothing can fill a gap for it.
+    #[doc(hidden)]
+    pub fn protect_from_eviction(&mut self) {
+        let disk = self.body.0.tiers.upgrade().and_then(|tiers| tiers.disk(self.body.id()));
+        self.download = disk.map(|disk| disk.downloads.begin(self.body.clone(), self.position..self.end));
     }
 
     /// Returns the next bytes, at most one shared slice, or `None` at the end. After an error, the position is the
@@ -179,6 +189,10 @@ impl BodyReader {
 
     /// Moves on, and counts a request for each block that it enters.
     fn pass(&mut self, bytes: u64) {
+        // The caller may still take these bytes back.
+        if let Some(download) = &self.download {
+            download.advance_to(self.position);
+        }
         let uncounted = self.position.max(self.counted_until)..self.position + bytes;
         self.position += bytes;
         if !uncounted.is_empty()

@@ -23,6 +23,9 @@ use crate::{
 /// In the long run, eviction frees at least one byte in so many, however popular they all are.
 const FREED_PART: u64 = 8;
 
+/// Downloads that cannot be resumed may hold this part of the disk, so stalled clients cannot take all of it.
+const DOWNLOADS_PART: u64 = 2;
+
 pub(super) struct Evictor {
     records: Records,
     purges: Arc<Purges>,
@@ -97,6 +100,9 @@ impl Evictor {
         }
         disk.watched(|| index.forget_segment(segment)).map_err(io::Error::other)?;
         if bytes.is_some() {
+            if may_rewrite {
+                self.spare_downloads(segment);
+            }
             disk.watched(|| disk.segments.delete(segment))?;
             self.log.lock().deleted(segment);
         }
@@ -119,19 +125,9 @@ impl Evictor {
             let item = tiers.item(key, record.coding, record.total, slice.start);
             if may_rewrite
                 && self.spares(record, item, slice.len.into())
-                && let Ok(bytes) =
-                    disk.watched(|| disk.segments.read(id, slice.start, slice.len, slice.place))
-                && let again = (NewSlice {
-                    body: id,
-                    start: slice.start,
-                    bytes: &bytes,
-                    service: &record.service,
-                    is_read_soon: true,
-                })
-                && let Some(place) = self.log.lock().append(&[again]).pop()
+                && let Some(slice) = self.rewrite(id, slice, &record.service)
             {
-                moved.push(SliceRecord { place, ..*slice });
-                tiers.counters.slices_reinserted.add(1);
+                moved.push(slice);
             } else {
                 may_rewrite &= record.can_be_completed();
                 tiers.popularity.evicted(item);
@@ -147,6 +143,30 @@ impl Evictor {
         let cost = disk.watched(|| records.evict(current, &moved)).map_err(io::Error::other)?;
         log.charge(cost, &record.service);
         Ok(())
+    }
+
+    /// No record names the copies. Only their bodies know them, also if those are purged, replaced or still arriving.
+    fn spare_downloads(&mut self, segment: u32) {
+        let disk = self.records.volume.disk.clone();
+        for download in disk.downloads.within(disk.gate.limit() / DOWNLOADS_PART) {
+            let (body, service) = (&download.body, download.body.service().unwrap_or_default());
+            for slice in download.unread().iter().filter(|slice| slice.place.segment == segment) {
+                let Some(credit) = self.credit.checked_sub(slice.len.into()) else { return };
+                self.credit = credit;
+                let Some(moved) = self.rewrite(body.id(), slice, &service) else { break };
+                body.relocate(&[moved]);
+            }
+        }
+    }
+
+    /// Appends a slice again, and returns it with its new place.
+    fn rewrite(&self, body: u64, slice: &SliceRecord, service: &str) -> Option<SliceRecord> {
+        let disk = &self.records.volume.disk;
+        let bytes = disk.watched(|| disk.segments.read(body, slice.start, slice.len, slice.place)).ok()?;
+        let again = NewSlice { body, start: slice.start, bytes: &bytes, service, is_read_soon: true };
+        let place = self.log.lock().append(&[again]).pop()?;
+        self.records.tiers.counters.slices_reinserted.add(1);
+        Some(SliceRecord { place, ..*slice })
     }
 
     /// A service with a share keeps all that fits into it, and nothing beyond.

@@ -5,6 +5,7 @@
 //! [`segments`] directly.
 
 mod appender;
+mod downloads;
 mod evictor;
 mod free_space;
 mod gate;
@@ -37,6 +38,8 @@ use super::{
     settings::{DiskSettings, Settings},
     stall::DiskHealth,
 };
+pub(super) use downloads::Download;
+use downloads::Downloads;
 pub(super) use free_space::FreeSpace;
 use gate::Gate;
 pub(super) use gate::{Permit, Skip, Urgency};
@@ -88,6 +91,7 @@ pub(super) struct QueuedSlice {
 /// The disk tier of a store whose bodies are kept on disk.
 pub(super) struct Disk {
     pub segments: Segments,
+    pub downloads: Downloads,
     pub free_space: FreeSpace,
     health: Arc<DiskHealth>,
     jobs: mpsc::Sender<Job>,
@@ -108,6 +112,7 @@ impl Disk {
         let (promoted, offers) = mpsc::channel(PROMOTED_MAX);
         let disk = Self {
             segments,
+            downloads: Downloads::new(),
             free_space: FreeSpace::new(&settings.dir),
             health,
             jobs,
