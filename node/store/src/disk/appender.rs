@@ -146,7 +146,7 @@ mod tests {
 
     /// The distance of each from a page of memory, and its length.
     fn slices() -> impl Strategy<Value = Vec<(usize, usize)>> {
-        let pages = |count| (1..count).prop_map(|count: usize| count * PAGE_BYTES);
+        let pages = |count_max: usize| (1..count_max).prop_map(|count| count * PAGE_BYTES);
         let start = prop_oneof![pages(8), 0..PAGE_BYTES];
         prop::collection::vec((start, prop_oneof![pages(24), 1..100_000_usize, 1..100_usize]), 1..5)
     }

@@ -2,7 +2,7 @@
 //!
 //! It lists, reads and deletes on a thread of its own, and holds the [`Log`] only to append a slice or to change a record.
 
-use std::{io, sync::Arc, time::Instant};
+use std::{collections::HashMap, io, sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 use starling_base::{clock, tasks::spawn_blocking};
@@ -145,16 +145,23 @@ impl Evictor {
         Ok(())
     }
 
-    /// No record names the copies. Only their bodies know them, also if those are purged, replaced or still arriving.
+    /// This changes no record, since a body may be purged, replaced or still arriving.
     fn spare_downloads(&mut self, segment: u32) {
         let disk = self.records.volume.disk.clone();
+        // Each load from the index makes another handle of a body, so several may name one place.
+        let (mut copies, mut since) = (HashMap::new(), Instant::now());
         for download in disk.downloads.within(disk.gate.limit() / DOWNLOADS_PART) {
             let (body, service) = (&download.body, download.body.service().unwrap_or_default());
             for slice in download.unread().iter().filter(|slice| slice.place.segment == segment) {
-                let Some(credit) = self.credit.checked_sub(slice.len.into()) else { return };
-                self.credit = credit;
-                let Some(moved) = self.rewrite(body.id(), slice, &service) else { break };
-                body.relocate(&[moved]);
+                if self.stop.is_cancelled() {
+                    return;
+                }
+                let copy = copies.entry(slice.place.offset).or_insert_with(|| {
+                    self.credit = self.credit.checked_sub(slice.len.into())?;
+                    self.rewrite(body.id(), slice, &service)
+                });
+                body.relocate(copy.as_slice());
+                disk.give_way(&mut since);
             }
         }
     }

@@ -293,8 +293,9 @@ impl Gate {
         }
     }
 
-    pub(super) fn is_queue_full(&self) -> bool {
-        self.queued.load(Relaxed) >= self.queued_max
+    /// Whether the queue is full, or a visitor's fill has waited for any reason since then.
+    pub(super) fn has_held_up_fills(&self, since: Instant) -> bool {
+        self.queued.load(Relaxed) >= self.queued_max || self.waits.lock().has_any_since(since)
     }
 
     pub(super) fn free(&self) -> u64 {
@@ -307,8 +308,12 @@ impl Gate {
 }
 
 impl Waits {
+    fn has_any_since(&self, since: Instant) -> bool {
+        self.last_at.is_some_and(|at| at + WAIT_MAX >= since)
+    }
+
     fn add(&mut self, since: Instant, now: Instant) {
-        if self.last_at.is_none_or(|at| at + WAIT_MAX < since) {
+        if !self.has_any_since(since) {
             return;
         }
         let waited = (now - since.max(self.counted_until)).min(DEBT_MAX);

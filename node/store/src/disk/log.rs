@@ -37,7 +37,7 @@ use crate::{
 /// How long after a failed write the next is tried.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// If the queue fills up during a direct write, the page cache takes the writes for so many times as long. It absorbs bursts, and the
+/// If a direct write holds up fills, the page cache takes the writes for so many times as long. It absorbs bursts, and the
 /// kernel keeps a distant device busier than one write at a time does.
 const PAUSE_PER_DIRECT_WRITE: u32 = 4;
 
@@ -170,7 +170,7 @@ impl Log {
         // This wait does not make the disk slow. It is that only if the page cache does not help either.
         let (_operation, since) = (self.disk.health.writes.begin(), Instant::now());
         let written = appender.write(layout);
-        if self.disk.gate.is_queue_full() {
+        if self.disk.gate.has_held_up_fills(since.into()) {
             self.direct_from = Instant::now() + PAUSE_PER_DIRECT_WRITE * since.elapsed();
         }
         Some(written)

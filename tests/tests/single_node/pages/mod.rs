@@ -44,9 +44,3 @@ async fn decoded(response: &Response) -> String {
         None => response.text(),
     }
 }
-
-async fn gzip(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    GzipEncoder::new(text.as_bytes()).read_to_end(&mut bytes).await.unwrap();
-    bytes
-}
