@@ -23,7 +23,7 @@ use crate::{
 /// In the long run, eviction frees at least one byte in so many, however popular they all are.
 const FREED_PART: u64 = 8;
 
-/// Downloads that cannot be resumed may hold this part of the disk, so stalled clients cannot take all of it.
+/// Downloads that cannot be resumed may hold this part of what the shares leave, so stalled clients cannot stop eviction.
 const DOWNLOADS_PART: u64 = 2;
 
 pub(super) struct Evictor {
@@ -34,13 +34,14 @@ pub(super) struct Evictor {
     /// The first segment that the index may list.
     next: u32,
     /// The bytes that may be rewritten. Popular slices lie together, so savings last for one round of the disk.
-    credit: u64,
+    /// Downloads may overdraw it, at the cost of later survivors.
+    credit: i64,
 }
 
 impl Evictor {
     pub fn new(records: Records, purges: Arc<Purges>, log: Arc<Mutex<Log>>, stop: CancellationToken) -> Self {
         let next = log.lock().oldest;
-        Self { records, purges, log, stop, next, credit: u64::MAX }
+        Self { records, purges, log, stop, next, credit: i64::MAX }
     }
 
     pub async fn run(mut self) {
@@ -87,8 +88,8 @@ impl Evictor {
     fn evict(&mut self, segment: u32, may_rewrite: bool) -> io::Result<()> {
         let (disk, index) = (self.records.volume.disk.clone(), self.records.volume.index.clone());
         let bytes = disk.segments.oldest().filter(|(id, _)| *id == segment).map(|(_, bytes)| bytes);
-        self.credit = self.credit.min(disk.gate.limit() / FREED_PART)
-            + bytes.map_or(0, |bytes| bytes - bytes / FREED_PART);
+        self.credit = self.credit.min((disk.gate.limit() / FREED_PART) as i64)
+            + bytes.map_or(0, |bytes| bytes - bytes / FREED_PART) as i64;
         self.log.lock().retire(segment);
         let mut since = Instant::now();
         for (key, id) in disk.watched(|| index.in_segment(segment)).map_err(io::Error::other)? {
@@ -150,14 +151,14 @@ impl Evictor {
         let disk = self.records.volume.disk.clone();
         // Each load from the index makes another handle of a body, so several may name one place.
         let (mut copies, mut since) = (HashMap::new(), Instant::now());
-        for download in disk.downloads.within(disk.gate.limit() / DOWNLOADS_PART) {
+        for download in disk.downloads.within(disk.gate.unshared_bytes() / DOWNLOADS_PART) {
             let (body, service) = (&download.body, download.body.service().unwrap_or_default());
             for slice in download.unread().iter().filter(|slice| slice.place.segment == segment) {
                 if self.stop.is_cancelled() {
                     return;
                 }
                 let copy = copies.entry(slice.place.offset).or_insert_with(|| {
-                    self.credit = self.credit.checked_sub(slice.len.into())?;
+                    self.credit -= i64::from(slice.len);
                     self.rewrite(body.id(), slice, &service)
                 });
                 body.relocate(copy.as_slice());
@@ -183,9 +184,10 @@ impl Evictor {
             .disk
             .gate
             .fits_share(&record.service, bytes)
-            .unwrap_or_else(|| bytes <= self.credit && tiers.popularity.survives(item));
+            .unwrap_or_else(|| self.credit >= bytes as i64 && tiers.popularity.survives(item));
         if is_spared {
-            self.credit = self.credit.saturating_sub(bytes);
+            // A share may go beyond the credit, and leaves no debt.
+            self.credit -= self.credit.clamp(0, bytes as i64);
         }
         is_spared
     }

@@ -245,6 +245,11 @@ impl Gate {
         )
     }
 
+    pub(super) fn unshared_bytes(&self) -> u64 {
+        let shared_percent: u64 = self.shares.iter().map(|share| share.percent).sum();
+        self.limit() / 100 * 100_u64.saturating_sub(shared_percent)
+    }
+
     pub(super) fn share_of(&self, service: &str) -> Option<usize> {
         self.shares.iter().position(|share| share.service == service)
     }
