@@ -132,8 +132,7 @@ impl Log {
                 break;
             }
         }
-        let may_be_direct =
-            !is_read_soon && active.appender.can_write_directly() && Instant::now() >= self.direct_from;
+        let may_be_direct = !is_read_soon && self.may_write_directly();
         // No fill has reserved space for the padding.
         let layout = Layout::direct(file_bytes, &parts)
             .filter(|layout| may_be_direct && layout.end - size.file <= self.disk.gate.free())
@@ -159,6 +158,11 @@ impl Log {
             sum: checksum(slice.body, slice.start, slice.bytes),
         });
         Some(places.collect())
+    }
+
+    pub fn may_write_directly(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| active.appender.can_write_directly())
+            && Instant::now() >= self.direct_from
     }
 
     /// `None` without an active segment.

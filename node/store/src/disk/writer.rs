@@ -153,7 +153,7 @@ impl DiskWriter {
                     slice.keep || self.records.tiers.memory.has_slice(slice.body.id(), slice.start);
                 let is_read_soon = !is_in_memory && slice.body.may_have_reader_before(slice.start + bytes);
                 batch.bytes += bytes;
-                if is_read_soon {
+                if is_read_soon || !log.may_write_directly() {
                     batch.cached_bytes += bytes;
                 }
                 batch.slices.push((slice, is_read_soon));
