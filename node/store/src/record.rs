@@ -37,7 +37,7 @@ impl SliceRecord {
 }
 
 /// A slice's position on disk, and its checksum. A later one is greater.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct SliceLocation {
     pub segment: u32,
     pub offset: u32,

@@ -94,6 +94,9 @@ impl BodyReader {
     /// Has eviction spare what this reader has yet to read, because nothing can fill a gap for it.
     #[doc(hidden)]
     pub fn protect_from_eviction(&mut self) {
+        if self.body.is_inline() {
+            return;
+        }
         let disk = self.body.0.tiers.upgrade().and_then(|tiers| tiers.disk(self.body.id()));
         self.download = disk.map(|disk| disk.downloads.begin(self.body.clone(), self.position..self.end));
     }

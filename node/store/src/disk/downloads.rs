@@ -1,7 +1,7 @@
 //! The readers that cannot do without a slice, because nothing can fetch it again. Eviction rewrites what they have yet to read.
 
 use std::{
-    collections::HashMap,
+    collections::HashSet,
     ops::Range,
     sync::{
         Arc, Weak,
@@ -17,7 +17,7 @@ use crate::{Body, record::SliceRecord};
 /// Its reader holds it.
 #[derive(Debug)]
 pub(crate) struct Download {
-    pub body: Body,
+    body: Body,
     position: AtomicU64,
     end: u64,
 }
@@ -28,7 +28,7 @@ impl Download {
     }
 
     /// The slices on disk that it has yet to read.
-    pub fn unread(&self) -> Vec<SliceRecord> {
+    fn unread(&self) -> Vec<SliceRecord> {
         self.body.slices_on_disk(self.position.load(Relaxed)..self.end)
     }
 }
@@ -53,20 +53,28 @@ impl Downloads {
         download
     }
 
-    /// Those that are nearest to their ends, as far as their unread slices fit into `bytes_max`.
-    pub fn within(&self, bytes_max: u64) -> Vec<Arc<Download>> {
-        let measure = |download: Arc<Download>| {
-            (download.unread().iter().map(|slice| u64::from(slice.len)).sum::<u64>(), download)
-        };
+    /// What the spared downloads have yet to read in a segment. It spares those that are nearest to their ends, as far as their
+    /// unread slices in all segments fit into `bytes_max`.
+    pub fn spared_in(&self, segment: u32, bytes_max: u64) -> Vec<(Body, Vec<SliceRecord>)> {
         let all = self.0.iter().flat_map(|downloads| downloads.lock().clone());
-        let mut running: Vec<_> = all.filter_map(|download| download.upgrade()).map(measure).collect();
-        running.sort_by_key(|(bytes, _)| *bytes);
-        // The readers of one body share its slices.
-        let (mut bytes_of_body, mut total) = (HashMap::new(), 0);
-        let fitting = running.into_iter().map_while(|(bytes, download)| {
-            total += bytes - bytes_of_body.insert(download.body.id(), bytes).unwrap_or(0);
-            (total <= bytes_max).then_some(download)
-        });
-        fitting.collect()
+        let mut running: Vec<_> = all.filter_map(|download| download.upgrade()).collect();
+        // The lists of all downloads together could be huge, so none is kept here.
+        running.sort_by_cached_key(|download| bytes_of(&download.unread()));
+        let (mut spared, mut places, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        for download in running {
+            let unread = download.unread();
+            // Readers of overlapping ranges share slices.
+            bytes += bytes_of(unread.iter().filter(|slice| places.insert(slice.place)));
+            if bytes > bytes_max {
+                break;
+            }
+            let in_segment = unread.iter().filter(|slice| slice.place.segment == segment);
+            spared.push((download.body.clone(), in_segment.copied().collect()));
+        }
+        spared
     }
+}
+
+fn bytes_of<'a>(slices: impl IntoIterator<Item = &'a SliceRecord>) -> u64 {
+    slices.into_iter().map(|slice| u64::from(slice.len)).sum()
 }

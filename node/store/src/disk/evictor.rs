@@ -17,7 +17,7 @@ use super::{
 use crate::{
     popularity::Item,
     purges::Purges,
-    record::{Record, SliceRecord},
+    record::{Record, SliceLocation, SliceRecord},
 };
 
 /// In the long run, eviction frees at least one byte in so many, however popular they all are.
@@ -25,6 +25,10 @@ const FREED_PART: u64 = 8;
 
 /// Downloads that cannot be resumed may hold this part of what the shares leave, so stalled clients cannot stop eviction.
 const DOWNLOADS_PART: u64 = 2;
+
+/// The rewritten slices of a segment by their former places, with `None` for a failure. Each load from the index makes another
+/// handle of a body, so several may name one place.
+type Copies = HashMap<SliceLocation, Option<SliceRecord>>;
 
 pub(super) struct Evictor {
     records: Records,
@@ -91,18 +95,18 @@ impl Evictor {
         self.credit = self.credit.min((disk.gate.limit() / FREED_PART) as i64)
             + bytes.map_or(0, |bytes| bytes - bytes / FREED_PART) as i64;
         self.log.lock().retire(segment);
-        let mut since = Instant::now();
+        let (mut copies, mut since) = (Copies::new(), Instant::now());
         for (key, id) in disk.watched(|| index.in_segment(segment)).map_err(io::Error::other)? {
             if self.stop.is_cancelled() {
                 return Ok(());
             }
-            self.evict_object(segment, &key, id, may_rewrite)?;
+            self.evict_object(segment, &key, id, may_rewrite, &mut copies)?;
             disk.give_way(&mut since);
         }
         disk.watched(|| index.forget_segment(segment)).map_err(io::Error::other)?;
         if bytes.is_some() {
             if may_rewrite {
-                self.spare_downloads(segment);
+                self.spare_downloads(segment, copies);
             }
             disk.watched(|| disk.segments.delete(segment))?;
             self.log.lock().deleted(segment);
@@ -111,7 +115,14 @@ impl Evictor {
         Ok(())
     }
 
-    fn evict_object(&mut self, segment: u32, key: &Key, id: u64, may_rewrite: bool) -> io::Result<()> {
+    fn evict_object(
+        &mut self,
+        segment: u32,
+        key: &Key,
+        id: u64,
+        may_rewrite: bool,
+        copies: &mut Copies,
+    ) -> io::Result<()> {
         let records = self.records.clone();
         let (tiers, disk) = (&records.tiers, &records.volume.disk);
         let read = || disk.watched(|| records.resident(segment, key, id)).map_err(io::Error::other);
@@ -126,9 +137,10 @@ impl Evictor {
             let item = tiers.item(key, record.coding, record.total, slice.start);
             if may_rewrite
                 && self.spares(record, item, slice.len.into())
-                && let Some(slice) = self.rewrite(id, slice, &record.service)
+                && let Some(copy) = self.rewrite(id, slice, &record.service)
             {
-                moved.push(slice);
+                copies.insert(slice.place, Some(copy));
+                moved.push(copy);
             } else {
                 may_rewrite &= record.can_be_completed();
                 tiers.popularity.evicted(item);
@@ -147,17 +159,16 @@ impl Evictor {
     }
 
     /// This changes no record, since a body may be purged, replaced or still arriving.
-    fn spare_downloads(&mut self, segment: u32) {
+    fn spare_downloads(&mut self, segment: u32, mut copies: Copies) {
         let disk = self.records.volume.disk.clone();
-        // Each load from the index makes another handle of a body, so several may name one place.
-        let (mut copies, mut since) = (HashMap::new(), Instant::now());
-        for download in disk.downloads.within(disk.gate.unshared_bytes() / DOWNLOADS_PART) {
-            let (body, service) = (&download.body, download.body.service().unwrap_or_default());
-            for slice in download.unread().iter().filter(|slice| slice.place.segment == segment) {
+        let mut since = Instant::now();
+        for (body, slices) in disk.downloads.spared_in(segment, disk.gate.unshared_bytes() / DOWNLOADS_PART) {
+            let service = body.service().unwrap_or_default();
+            for slice in &slices {
                 if self.stop.is_cancelled() {
                     return;
                 }
-                let copy = copies.entry(slice.place.offset).or_insert_with(|| {
+                let copy = copies.entry(slice.place).or_insert_with(|| {
                     self.credit -= i64::from(slice.len);
                     self.rewrite(body.id(), slice, &service)
                 });

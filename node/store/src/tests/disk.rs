@@ -216,44 +216,6 @@ async fn a_shortened_or_missing_segment_is_a_miss() {
 }
 
 #[tokio::test]
-async fn eviction_spares_the_downloads_that_fit_into_half_of_the_disk() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let cap = 2 << 20;
-    let settings = Settings { disk_bytes_max: cap, memory_bytes_max: 64 << 10, ..settings(dir.path()) };
-    let store = Store::open(settings, NOW).await.expect("opens");
-    let mut readers = Vec::new();
-    for (name, bytes, is_protected, ends) in [
-        ("unprotected", 50_000, false, false),
-        ("short", 50_000, true, true),
-        ("purged", 200_000, true, true),
-        ("too long", 800_000, true, false),
-    ] {
-        let body = content(1, bytes);
-        let object = put(&store, name, &body).await;
-        for start in [0, 1, 5_000, 30_000] {
-            let mut reader = object.body.reader(start as u64..u64::MAX);
-            if is_protected {
-                reader.protect_from_eviction();
-            }
-            readers.push((name, reader, body.slice(start..), ends));
-        }
-    }
-    store.write(purge_url("purged"), 0, NOW).await.expect("writes");
-    for number in 0..50 {
-        put(&store, &number.to_string(), &content(number, 100_000)).await;
-    }
-    assert!(store.counters().disk_bytes.get() <= cap);
-    for (name, mut reader, body, ends) in readers {
-        let mut bytes = Vec::new();
-        while let Ok(Some(chunk)) = reader.next().await {
-            bytes.extend_from_slice(&chunk);
-        }
-        assert!(body.starts_with(&bytes), "{name}");
-        assert_eq!(bytes.len() == body.len(), ends, "{name}");
-    }
-}
-
-#[tokio::test]
 async fn the_cap_holds_under_churn_and_what_is_hot_stays() {
     let dir = tempfile::tempdir().expect("a directory");
     let cap = 2 << 20;
@@ -289,7 +251,7 @@ async fn the_cap_holds_under_churn_and_what_is_hot_stays() {
 }
 
 /// Forces the next read to go to disk.
-fn forget_in_memory(store: &Store, text: &str) {
+pub(super) fn forget_in_memory(store: &Store, text: &str) {
     let memory = &store.0.tiers.memory;
     for object in store.0.tiers.peek(&Key::of(text)).iter().flat_map(|variants| &variants.objects) {
         object.body.slice_starts().into_iter().for_each(|start| memory.remove_slice(object.body.id(), start));

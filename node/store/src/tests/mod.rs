@@ -5,6 +5,7 @@ mod bounds;
 mod crash;
 mod damage;
 mod disk;
+mod downloads;
 mod epochs;
 mod failing;
 mod growth;
