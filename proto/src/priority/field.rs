@@ -26,6 +26,17 @@ impl Priority {
 
     /// Reads one value, and ignores what is malformed, unknown or out of range.
     pub fn parse(value: &[u8]) -> Self {
+        // These are the forms that browsers send.
+        match value {
+            b"i" => Self { urgency: None, is_incremental: Some(true) },
+            [b'u', b'=', digit @ b'0'..=b'7', rest @ ..] if matches!(rest, b"" | b", i") => {
+                Self { urgency: Some(digit - b'0'), is_incremental: (!rest.is_empty()).then_some(true) }
+            }
+            _ => Self::parse_dictionary(value),
+        }
+    }
+
+    pub(super) fn parse_dictionary(value: &[u8]) -> Self {
         if value.len() > VALUE_BYTES_MAX {
             return Self::default();
         }

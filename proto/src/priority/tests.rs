@@ -53,6 +53,16 @@ fn a_malformed_parameter_is_ignored() {
 }
 
 #[test]
+fn the_forms_of_browsers_mean_what_the_full_parser_says() {
+    for start in (0..=10).map(|urgency| format!("u={urgency}")).chain(["i".to_owned()]) {
+        for end in ["", ", i", ",i", ", i=?0", ", ", "i"] {
+            let value = format!("{start}{end}");
+            assert_eq!(Priority::parse(value.as_bytes()), Priority::parse_dictionary(value.as_bytes()), "{value}");
+        }
+    }
+}
+
+#[test]
 fn requests_without_a_priority_take_turns_unless_their_client_sends_priorities() {
     assert_eq!(turns(&mut queued(&["", ""]), 4), [0, 4, 0, 4]);
     // Two deferred scripts and an image in Chromium.
