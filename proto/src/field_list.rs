@@ -67,34 +67,25 @@ impl FieldList {
         let mut fields = Self { text: lines.to_vec(), lines: Vec::with_capacity(16), ..Self::default() };
         let mut start = 0;
         while start < lines.len() {
-            let mut colon = start;
-            for byte in &mut fields.text[start..] {
-                match TOKEN[usize::from(*byte)] {
-                    0 => break,
-                    lower => *byte = lower,
-                }
-                colon += 1;
+            let colon = start + lower_token(&mut fields.text[start..]);
+            let rest = &lines[colon..];
+            let (text, after) = rest.split_at(text_bytes(rest));
+            match after {
+                [b'\r', b'\n', ..] => {}
+                [] | [b'\r' | b'\n', ..] => return Err(LineError::LineEnd),
+                _ => return Err(LineError::Field),
             }
-            let mut end = colon + text_bytes(&lines[colon..]);
-            if lines.get(end..end + 2) != Some(b"\r\n") {
-                return Err(if matches!(lines.get(end), None | Some(b'\r' | b'\n')) {
-                    LineError::LineEnd
-                } else {
-                    LineError::Field
-                });
-            }
-            if lines[colon] != b':' || !(1..=NAME_BYTES_MAX).contains(&(colon - start)) {
+            let ([b':', b' ', value @ ..] | [b':', value @ ..]) = text else { return Err(LineError::Field) };
+            if !(1..=NAME_BYTES_MAX).contains(&(colon - start)) {
                 return Err(LineError::Field);
             }
-            let (next, mut value) = (end + 2, colon + 1);
-            while matches!(lines[value], b' ' | b'\t') {
-                value += 1;
-            }
-            while end > value && matches!(lines[end - 1], b' ' | b'\t') {
-                end -= 1;
-            }
-            fields.note(start..colon, value..end);
-            start = next;
+
+            // The text has no other whitespace than spaces and tabs.
+            let value = value.trim_ascii_start();
+            let end = colon + text.len();
+            let value_start = end - value.len();
+            fields.note(start..colon, value_start..value_start + value.trim_ascii_end().len());
+            start = end + 2;
         }
         Ok(fields)
     }
@@ -379,24 +370,55 @@ pub fn is_value(value: &[u8]) -> bool {
     text_bytes(value) == value.len()
 }
 
-/// How many of the first bytes may stand in a value. It looks at eight at a time.
+/// Brings the token at the start of the text into lower case, and returns its length.
+#[inline]
+fn lower_token(text: &mut [u8]) -> usize {
+    const CASE_BITS: u128 = u128::from_ne_bytes([0x20; 16]);
+    let mut length = 0;
+    if let Some(block) = text.first_chunk_mut() {
+        // Most names have only letters and hyphens, and a hyphen has the bit of lower case already.
+        let others = mark(block, |byte| !(byte | 0x20).is_ascii_lowercase() & (byte != b'-'));
+        let before_others = others.wrapping_sub(1) & !others;
+        *block = (u128::from_le_bytes(*block) | (before_others & CASE_BITS)).to_le_bytes();
+        length = others.trailing_zeros() as usize / 8;
+    }
+    for byte in &mut text[length..] {
+        match TOKEN[usize::from(*byte)] {
+            0 => break,
+            lower => *byte = lower,
+        }
+        length += 1;
+    }
+    length
+}
+
+/// How many of the first bytes may stand in a value.
 #[inline]
 fn text_bytes(bytes: &[u8]) -> usize {
-    const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    let is_below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & (ONES * 0x80);
-    let mut at = 0;
-    while let Some(word) = bytes[at..].first_chunk().map(|chunk| u64::from_le_bytes(*chunk)) {
-        // The lowest flag is exact, and the higher ones do not matter.
-        let controls = is_below(word, 0x20) | is_below(word ^ (ONES * 0x7f), 1);
-        at += controls.trailing_zeros() as usize / 8;
-        if controls != 0 {
-            if bytes[at] != b'\t' {
-                return at;
-            }
-            at += 1;
+    let is_control = |byte: u8| ((byte < b' ') & (byte != b'\t')) | (byte == 0x7f);
+    let Some(last) = bytes.last_chunk() else {
+        return bytes.iter().take_while(|byte| !is_control(**byte)).count();
+    };
+    let mut rest = bytes;
+    while let Some((block, after)) = rest.split_first_chunk() {
+        // Unlike `any`, this has no branch for each byte.
+        if block.iter().fold(false, |found, byte| found | is_control(*byte)) {
+            return bytes.len() - rest.len() + mark(block, is_control).trailing_zeros() as usize / 8;
         }
+        rest = after;
     }
-    at + bytes[at..].iter().take_while(|byte| !byte.is_ascii_control() || **byte == b'\t').count()
+    // The last block overlaps bytes that have passed.
+    bytes.len() - last.len() + mark(last, is_control).trailing_zeros() as usize / 8
+}
+
+/// Sets all bits of the bytes that pass, with the first byte lowest. A test without branches becomes vector instructions.
+#[inline(always)]
+fn mark(block: &[u8; 16], passes: impl Fn(u8) -> bool) -> u128 {
+    let mut marks = [0; 16];
+    for (mark, byte) in marks.iter_mut().zip(block) {
+        *mark = if passes(*byte) { 0xff } else { 0 };
+    }
+    u128::from_le_bytes(marks)
 }
 
 #[inline]
@@ -449,6 +471,26 @@ mod tests {
                 }
             }
         }
+
+    #[test]
+    fn blocks_are_read_like_single_bytes() {
+        for (length, at) in (1..36).flat_map(|length| (0..length).map(move |at| (length, at))) {
+            for byte in 0..=u8::MAX {
+                let mut text = vec![b'A'; length];
+                text[at] = byte;
+                assert_eq!(
+                    text_bytes(&text),
+                    if HeaderValue::from_bytes(&text).is_ok() { length } else { at }
+                );
+
+                let token_bytes = if TOKEN[usize::from(byte)] == 0 { at } else { length };
+                let mut lowered = text.clone();
+                lowered[..token_bytes].make_ascii_lowercase();
+                assert_eq!(lower_token(&mut text), token_bytes);
+                assert_eq!(text, lowered);
+            }
+        }
+    }
 
     #[test]
     fn a_line_is_valid_if_the_http_crate_accepts_it() {
