@@ -56,6 +56,29 @@ pub enum LineError {
     Field,
 }
 
+/// Field names in lower case, whose absence from a list usually takes one test.
+pub struct NameSet {
+    names: &'static [&'static str],
+    bits: u128,
+}
+
+impl NameSet {
+    pub const fn new(names: &'static [&'static str]) -> Self {
+        let mut bits = 0;
+        let mut rest = names;
+        while let [name, others @ ..] = rest {
+            bits |= bit(name.as_bytes());
+            rest = others;
+        }
+        Self { names, bits }
+    }
+
+    #[inline]
+    pub fn contains(&self, name: &[u8]) -> bool {
+        self.bits & bit(name) != 0 && self.names.iter().any(|member| member.as_bytes() == name)
+    }
+}
+
 impl FieldList {
     #[inline]
     pub fn with_capacity(lines: usize, bytes: usize) -> Self {
@@ -142,6 +165,12 @@ impl FieldList {
     #[inline(always)]
     pub fn has(&self, name: impl AsRef<[u8]>) -> bool {
         self.get(name).is_some()
+    }
+
+    /// False only if the list has no field of the set.
+    #[inline]
+    pub fn may_have_any(&self, set: &NameSet) -> bool {
+        self.names & set.bits != 0
     }
 
     /// Appends a line.
@@ -427,10 +456,11 @@ fn is_named(text: &[u8], line: &Line, name: &[u8]) -> bool {
         && text[line.name.start as usize..line.name.end as usize] == *name
 }
 
+/// With these factors, the usual fields of browsers and origins share no bit with the rare ones that a cache looks for.
 #[inline(always)]
-fn bit(name: &[u8]) -> u128 {
-    let byte = |byte: Option<&u8>| usize::from(*byte.unwrap_or(&0));
-    1 << ((name.len() * 9 + byte(name.first()) + byte(name.last()) * 5) % 128)
+const fn bit(name: &[u8]) -> u128 {
+    let (Some(first), Some(last)) = (name.first(), name.last()) else { return 1 };
+    1 << ((name.len() * 21 + *first as usize * 4 + *last as usize * 17) % 128)
 }
 
 #[cfg(test)]

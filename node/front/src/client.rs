@@ -24,7 +24,7 @@ use super::{
     h1::date_now,
     metrics::Counters,
     refusal::Refusal,
-    respond::is_connection_field,
+    respond::{CONNECTION_FIELDS, is_connection_field},
     settings::Limits,
     stream::{budget::WindowBudget, starts::Starts},
     tls::certificates::Certificate,
@@ -177,7 +177,9 @@ impl Client {
 
     /// Gives the handler's response the fields that are the front's in all HTTP versions.
     pub(crate) fn complete(&self, fields: &mut FieldList, port: Option<u16>) {
-        fields.retain(|name| !is_connection_field(name));
+        if fields.may_have_any(&CONNECTION_FIELDS) {
+            fields.retain(|name| !is_connection_field(name));
+        }
         self.offer.advertise(port, self.is_leaving(), fields);
         if !fields.has("date") {
             fields.add("date", date_now());

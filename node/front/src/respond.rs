@@ -1,15 +1,18 @@
 //! Response rules common to all HTTP versions.
 
 use starling_base::handler::Response;
-use starling_proto::FieldList;
+use starling_proto::{FieldList, field_list::NameSet};
 
 use super::metrics::Counters;
 
-/// Whether a field is connection-specific (RFC 9110 section 7.6.1). These are never forwarded, and HTTP/2 forbids them
+/// The connection-specific fields (RFC 9110 section 7.6.1). They are never forwarded, and HTTP/2 forbids them
 /// (RFC 9113 section 8.2.2).
+pub(crate) const CONNECTION_FIELDS: NameSet =
+    NameSet::new(&["connection", "transfer-encoding", "upgrade", "keep-alive", "proxy-connection"]);
+
 #[inline]
 pub(crate) fn is_connection_field(name: &[u8]) -> bool {
-    matches!(name, b"connection" | b"transfer-encoding" | b"upgrade" | b"keep-alive" | b"proxy-connection")
+    CONNECTION_FIELDS.contains(name)
 }
 
 /// The body's own length if known, otherwise `Content-Length`.

@@ -14,7 +14,7 @@ use http::{
 
 pub use super::dates::parse as parse_date;
 use super::packed::Lines;
-use crate::{FieldList, UnixMs};
+use crate::{FieldList, UnixMs, field_list::NameSet};
 
 /// Targeted cache control for caches of a content delivery network (RFC 9213).
 pub const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
@@ -33,25 +33,29 @@ pub const CACHE_GROUP_INVALIDATION: HeaderName = HeaderName::from_static("cache-
 pub const DELTA_SECONDS_MAX: u64 = 1 << 31;
 
 /// Fields of one hop that need not be named by `Connection` (RFC 9110 section 7.6.1, RFC 9111 section 3.1).
+const HOP_BY_HOP: NameSet = NameSet::new(&[
+    "connection",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-authentication-info",
+]);
+
 #[inline]
 pub(crate) fn is_always_of_one_hop(name: &[u8]) -> bool {
-    matches!(
-        name,
-        b"connection"
-            | b"keep-alive"
-            | b"proxy-connection"
-            | b"te"
-            | b"trailer"
-            | b"transfer-encoding"
-            | b"upgrade"
-            | b"proxy-authenticate"
-            | b"proxy-authorization"
-            | b"proxy-authentication-info"
-    )
+    HOP_BY_HOP.contains(name)
 }
 
 /// Removes what the next hop must not see: the fixed hop-by-hop fields and whatever `Connection` names.
 pub fn remove_hop_by_hop(fields: &mut FieldList) {
+    if !fields.may_have_any(&HOP_BY_HOP) {
+        return;
+    }
     let listed = listed_in_connection(fields);
     fields.retain(|name| !is_of_one_hop(name, &listed));
 }
