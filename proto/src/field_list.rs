@@ -16,7 +16,7 @@ use crate::{
 const NAME_BYTES_MAX: usize = u16::MAX as usize;
 
 /// Maps each character of a token (RFC 9110 section 5.6.2) to its lower case, and all other bytes to zero.
-static TOKEN: [u8; 256] = {
+pub(crate) static TOKEN: [u8; 256] = {
     let (characters, mut table, mut at) =
         (b"abcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~", [0; 256], 0);
     while at < characters.len() {
@@ -197,6 +197,18 @@ impl FieldList {
         self.text.extend_from_slice(name);
         parts.iter().for_each(|part| self.text.extend_from_slice(part));
         self.note(start..value, value..self.text.len());
+    }
+
+    /// Appends a line whose value `write` appends to the text that it is given.
+    #[inline]
+    pub(crate) fn add_with(&mut self, name: &str, write: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.text.len();
+        let colon = start + name.len();
+        self.text.extend_from_slice(name.as_bytes());
+        self.text.extend_from_slice(b": ");
+        write(&mut self.text);
+        self.note(start..colon, colon + 2..self.text.len());
+        self.text.extend_from_slice(b"\r\n");
     }
 
     /// Replaces all lines of a field by one.

@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::FieldList;
+use crate::{FieldList, field_list::TOKEN};
 
 pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
@@ -38,7 +38,11 @@ impl HopStatus<'_> {
 
     /// Adds the member after those of the caches nearer to the origin (RFC 9211 section 2), as one line.
     pub fn add_to(&self, fields: &mut FieldList) {
-        fields.add_member("cache-status", self.text().as_bytes());
+        if fields.has("cache-status") {
+            fields.add_member("cache-status", &self.text());
+        } else {
+            fields.add_with("cache-status", |text| self.write(text));
+        }
     }
 
     /// [`Self::add_to`] for a map.
@@ -46,60 +50,65 @@ impl HopStatus<'_> {
         *headers = FieldList::edit_map(headers, |fields| self.add_to(fields));
     }
 
-    fn text(&self) -> String {
-        let mut text = String::with_capacity(64);
-        push_token_or_string(&mut text, self.cache);
+    fn text(&self) -> Vec<u8> {
+        let mut text = Vec::with_capacity(64);
+        self.write(&mut text);
+        text
+    }
+
+    fn write(&self, text: &mut Vec<u8>) {
+        push_token_or_string(text, self.cache);
         if self.hit {
-            text.push_str("; hit");
+            text.extend_from_slice(b"; hit");
         } else if let Some(fwd) = self.fwd.filter(|fwd| is_token(fwd)) {
-            text.push_str("; fwd=");
-            text.push_str(fwd);
+            text.extend_from_slice(b"; fwd=");
+            text.extend_from_slice(fwd.as_bytes());
             if let Some(status) = self.fwd_status {
-                push_integer(&mut text, "fwd-status", i64::from(status));
+                push_integer(text, b"; fwd-status=", i64::from(status));
             }
         }
         if let Some(ttl_s) = self.ttl_s {
-            push_integer(&mut text, "ttl", ttl_s.clamp(-INTEGER_MAX, INTEGER_MAX));
+            push_integer(text, b"; ttl=", ttl_s.clamp(-INTEGER_MAX, INTEGER_MAX));
         }
         // RFC 9211 sections 2.5 and 2.6 give these a meaning only for a request that went further.
         if self.stored && !self.hit {
-            text.push_str("; stored");
+            text.extend_from_slice(b"; stored");
         }
         if self.collapsed && !self.hit {
-            text.push_str("; collapsed");
+            text.extend_from_slice(b"; collapsed");
         }
         if let Some(detail) = self.detail {
-            text.push_str("; detail=");
-            push_token_or_string(&mut text, detail);
+            text.extend_from_slice(b"; detail=");
+            push_token_or_string(text, detail);
         }
-        text
     }
 }
 
 #[inline]
-fn push_integer(text: &mut String, name: &str, value: i64) {
-    text.extend(["; ", name, "=", itoa::Buffer::new().format(value)]);
+fn push_integer(text: &mut Vec<u8>, prefix: &[u8], value: i64) {
+    text.extend_from_slice(prefix);
+    text.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
 /// A token where the value is one, else a string (RFC 9651 sections 3.3.3 and 3.3.4).
-fn push_token_or_string(text: &mut String, value: &str) {
+fn push_token_or_string(text: &mut Vec<u8>, value: &str) {
     if is_token(value) {
-        text.push_str(value);
+        text.extend_from_slice(value.as_bytes());
         return;
     }
-    text.push('"');
+    text.push(b'"');
     for character in value.chars() {
         match character {
-            '"' | '\\' => text.extend(['\\', character]),
-            ' '..='~' => text.push(character),
-            _ => text.push('?'),
+            '"' | '\\' => text.extend([b'\\', character as u8]),
+            ' '..='~' => text.push(character as u8),
+            _ => text.push(b'?'),
         }
     }
-    text.push('"');
+    text.push(b'"');
 }
 
 fn is_token(value: &str) -> bool {
-    let token_character = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~:/".contains(&byte);
+    let token_character = |byte: u8| TOKEN[usize::from(byte)] != 0 || matches!(byte, b':' | b'/');
     value.starts_with(|first: char| first.is_ascii_alphabetic() || first == '*')
         && value.bytes().all(token_character)
 }
