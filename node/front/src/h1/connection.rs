@@ -116,8 +116,8 @@ struct Connection<T> {
 }
 
 enum Next {
-    /// The input starts with a head of this length.
-    Head(usize),
+    /// The input starts with a head of this length. Without a length it is not scanned, but ends with an empty line.
+    Head(Option<usize>),
     Http2,
     Closed,
     Refused(Refusal),
@@ -147,6 +147,8 @@ impl<T: Transport> Connection<T> {
     async fn head(&mut self) -> Next {
         let mut scanner = Scanner::default();
         let mut may_skip_line = true;
+        // Pipelined requests are scanned, or each would copy all that follow it.
+        let may_be_one_head = self.wire.input.is_empty();
         self.timer.clear();
         loop {
             // RFC 9112 section 2.2: one empty line before a request line is ignored.
@@ -157,7 +159,7 @@ impl<T: Transport> Connection<T> {
             }
             let may_be_empty_line = may_skip_line && self.wire.input[..] == *b"\r";
             if !self.wire.input.is_empty() && !may_be_empty_line {
-                match self.find_head(&mut scanner) {
+                match self.find_head(&mut scanner, may_be_one_head) {
                     Ok(Some(next)) => return next,
                     Ok(None) => {}
                     Err(refusal) => return Next::Refused(refusal),
@@ -170,7 +172,7 @@ impl<T: Transport> Connection<T> {
     }
 
     /// Looks for a complete head in the input.
-    fn find_head(&self, scanner: &mut Scanner) -> Result<Option<Next>, Refusal> {
+    fn find_head(&self, scanner: &mut Scanner, may_be_one_head: bool) -> Result<Option<Next>, Refusal> {
         let input = &self.wire.input;
         if self.served == 0 && self.client.is_cleartext && input.starts_with(b"PRI ") {
             let length = input.len().min(HTTP2_PREFACE.len());
@@ -188,7 +190,10 @@ impl<T: Transport> Connection<T> {
                 Refusal::RequestLine
             });
         }
-        Ok(scanner.scan(input, &self.client.shared.limits)?.map(Next::Head))
+        if may_be_one_head && input.ends_with(b"\r\n\r\n") {
+            return Ok(Some(Next::Head(None)));
+        }
+        Ok(scanner.scan(input, &self.client.shared.limits)?.map(|bytes| Next::Head(Some(bytes))))
     }
 
     /// Reads once. The first connection's head must arrive in `head_timeout`; a connection that served a
@@ -256,14 +261,16 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    /// Answers the request whose head has the first `head_bytes` of the input.
-    async fn exchange(&mut self, head_bytes: usize) -> After {
+    /// Answers the request at the start of the input. See [`Next::Head`] for `head_bytes`.
+    async fn exchange(&mut self, head_bytes: Option<usize>) -> After {
         self.served += 1;
         // The head is complete. The edge enforces response timeouts.
         self.timer.clear();
         let (begun, port, asked, (mut pump, body)) = {
-            let head = head::parse(&self.wire.input[..head_bytes], &self.client);
-            self.wire.input.advance(head_bytes);
+            let head = match head_bytes {
+                Some(bytes) => head::take_scanned(&mut self.wire.input, bytes, &self.client),
+                None => head::take(&mut self.wire.input, &self.client),
+            };
             let mut head = match head {
                 Ok(head) => head,
                 Err(refusal) => return self.refuse(refusal, false).await,

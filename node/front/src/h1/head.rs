@@ -6,6 +6,7 @@
 //! Field names may contain underscores. CGI-like servers confuse them with hyphens, so the edge also removes
 //! look-alikes of the fields it strips.
 
+use bytes::{Buf, BytesMut};
 use http::{Method, Version};
 use memchr::{memchr, memchr_iter};
 use starling_base::handler::{Request, Scheme};
@@ -79,24 +80,61 @@ pub(crate) struct Head {
     pub(crate) keep_alive: bool,
 }
 
-/// Reads a head whose end a [`Scanner`] found.
+/// Reads the first head of an input that ends with an empty line, and removes it.
+///
+/// The input is nearly always one valid head, which needs no [`Scanner`]. Otherwise the scanner finds the head's end, and its
+/// refusals go first.
+#[inline]
+pub(super) fn take(input: &mut BytesMut, client: &Client) -> Result<Head, Refusal> {
+    let whole = parse(input, client);
+    if whole.is_ok() {
+        input.clear();
+        return whole;
+    }
+    let bytes = Scanner::default().scan(input, &client.shared.limits)?.ok_or(Refusal::LineEnd)?;
+    take_scanned(input, bytes, client)
+}
+
+/// Reads the head whose length a [`Scanner`] found, and removes it from the input.
+pub(super) fn take_scanned(input: &mut BytesMut, bytes: usize, client: &Client) -> Result<Head, Refusal> {
+    let head = parse(&input[..bytes], client);
+    input.advance(bytes);
+    head
+}
+
+/// Reads exactly one head. It accepts none that a [`Scanner`] refuses, or ends elsewhere.
 pub(crate) fn parse(head: &[u8], client: &Client) -> Result<Head, Refusal> {
+    let limits = &client.shared.limits;
     let (line, rest) = line(head)?;
+    if line.len() > limits.request_line_bytes_max {
+        return Err(Refusal::LineTooLong);
+    }
+    if head.len() > limits.head_bytes_max {
+        return Err(Refusal::HeadTooLarge);
+    }
     let (method, target, is_http11) = request_line(line)?;
     let lines = rest.strip_suffix(b"\r\n").ok_or(Refusal::LineEnd)?;
     let mut fields = FieldList::parse(lines).map_err(|error| match error {
         LineError::LineEnd => Refusal::LineEnd,
         LineError::Field => Refusal::Field,
     })?;
+    let line_count = fields.len();
+    if line_count > limits.headers_max {
+        return Err(Refusal::HeadTooLarge);
+    }
 
-    let authority = match single(&fields, "host", Refusal::Host)? {
+    let authority = match fields.get("host") {
         Some(host) => target::authority(host)?.into_owned(),
         // RFC 9112 section 3.2 demands it of HTTP/1.1.
         None if !is_http11 => client.default_authority(),
         None => return Err(Refusal::Host),
     };
-    let target = origin_form(&method, target, &authority, client.scheme)?;
     fields.remove("host");
+    let host_lines = line_count - fields.len();
+    if host_lines > 1 {
+        return Err(Refusal::Host);
+    }
+    let target = origin_form(&method, target, &authority, client.scheme)?;
 
     let length = length(&fields, is_http11)?;
     let expects_continue = match fields.get("expect") {
@@ -131,11 +169,15 @@ fn line(text: &[u8]) -> Result<(&[u8], &[u8]), Refusal> {
 
 /// RFC 9112 section 3: exactly one space between the parts.
 fn request_line(line: &[u8]) -> Result<(Method, &[u8], bool), Refusal> {
-    let mut spaces = memchr_iter(b' ', line);
-    let (Some(first), Some(second), None) = (spaces.next(), spaces.next(), spaces.next()) else {
+    let Some((start, [b' ', version @ ..])) = line.split_last_chunk::<{ " HTTP/1.1".len() }>() else {
         return Err(Refusal::RequestLine);
     };
-    let (method, target, version) = (&line[..first], &line[first + 1..second], &line[second + 1..]);
+    let space = start.iter().position(|byte| *byte == b' ').ok_or(Refusal::RequestLine)?;
+    let method = &start[..space];
+    let target = &start[space + 1..];
+    if memchr(b' ', target).is_some() {
+        return Err(Refusal::RequestLine);
+    }
     let is_http11 = match version {
         b"HTTP/1.1" => true,
         b"HTTP/1.0" => false,
