@@ -79,6 +79,13 @@ impl<T: Transport> Wire<T> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             *taken += bytes;
+            if bytes == self.output.len() + piece.len() + tail.len() {
+                // Unlike advancing, clearing lets the next head use the same memory.
+                self.output.clear();
+                *piece = Bytes::new();
+                *tail = b"";
+                break;
+            }
             let mut advance = |buf: &mut dyn Buf| {
                 let step = bytes.min(buf.remaining());
                 buf.advance(step);
