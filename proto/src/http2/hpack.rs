@@ -17,12 +17,18 @@ const TABLE_BYTES_MAX: usize = 4096;
 /// The positions of `:status` in the static table.
 const STATUSES: std::ops::Range<usize> = 7..14;
 
+const HINTS: usize = 128;
+
 type Pair<'a> = (&'a [u8], &'a [u8]);
 
 /// The dynamic table of one direction of a connection.
 pub(super) struct Table {
     /// The length of the name, and name and value. The newest entry is the first.
     entries: VecDeque<(usize, Box<[u8]>)>,
+    /// The serial number of the newest entry. It may wrap around, because the table holds at most 128.
+    newest: u8,
+    /// For each [`hint_slot`], the serial number of the entry that the encoder last found. It is only the first guess.
+    hints: [u8; HINTS],
     /// The peer has sent a field with an invalid character, which may be in the table. Until then, only new text is checked.
     is_tainted: bool,
     size: usize,
@@ -35,6 +41,8 @@ impl Default for Table {
     fn default() -> Self {
         Self {
             entries: VecDeque::new(),
+            newest: 0,
+            hints: [0; HINTS],
             is_tainted: false,
             size: 0,
             capacity: TABLE_BYTES_MAX,
@@ -87,13 +95,7 @@ impl Table {
             );
         let known = match name {
             b":status" => STATUSES.into_iter().find(|at| STATIC[*at].1 == value),
-            _ if is_indexed => self
-                .entries
-                .iter()
-                .position(|(at, text)| {
-                    text.len() == name.len() + value.len() && text.split_at(*at) == (name, value)
-                })
-                .map(|at| STATIC.len() + at),
+            _ if is_indexed => self.position(name, value).map(|at| STATIC.len() + at),
             _ => None,
         };
         if let Some(at) = known {
@@ -118,12 +120,25 @@ impl Table {
         put_string(out, 0, 7, value);
     }
 
+    /// Finds a field in the dynamic table. The fields that repeat most are the oldest, so a search would pass all others.
+    fn position(&mut self, name: &[u8], value: &[u8]) -> Option<usize> {
+        let is_wanted = |(name_bytes, text): &(usize, Box<[u8]>)| {
+            text.len() == name.len() + value.len() && text.split_at(*name_bytes) == (name, value)
+        };
+        let hint = &mut self.hints[hint_slot(name, value)];
+        let guess = usize::from(self.newest.wrapping_sub(*hint));
+        if self.entries.get(guess).is_some_and(is_wanted) {
+            return Some(guess);
+        }
+
+        let at = self.entries.iter().position(is_wanted)?;
+        *hint = self.newest.wrapping_sub(at as u8);
+        Some(at)
+    }
+
     fn decode_one(&mut self, block: &mut &[u8], fields: &mut FieldList) -> Option<()> {
         match *block.first()? {
-            0x80.. => {
-                let (name, value) = self.get(take_integer(block, 7)?.0)?;
-                fields.push(name, &[value]);
-            }
+            0x80.. => self.copy_entry(take_integer(block, 7)?.0, fields)?,
             0x20..0x40 => {
                 let capacity = usize::try_from(take_integer(block, 5)?.0).ok();
                 self.capacity = capacity.filter(|bytes| *bytes <= TABLE_BYTES_MAX && fields.is_empty())?;
@@ -133,14 +148,16 @@ impl Table {
                 let (is_indexed, text) = (first >= 0x40, &mut fields.text);
                 let start = text.len();
                 match take_integer(block, if is_indexed { 6 } else { 4 })?.0 {
-                    0 => take_string(block, text)?,
+                    0 => {
+                        take_string(block, text)?;
+                        let name = &text[start..];
+                        self.is_tainted |= !is_name(name.strip_prefix(b":").unwrap_or(name));
+                    }
                     index => text.extend_from_slice(self.get(index)?.0),
                 }
                 let value = text.len();
                 take_string(block, text)?;
-                let name = &text[start..value];
-                self.is_tainted |=
-                    !is_name(name.strip_prefix(b":").unwrap_or(name)) || !is_value(&text[value..]);
+                self.is_tainted |= !is_value(&text[value..]);
                 if is_indexed {
                     self.insert(value - start, text[start..].into());
                 }
@@ -148,6 +165,23 @@ impl Table {
                 fields.note(start..value, value..end);
             }
         }
+        Some(())
+    }
+
+    /// Appends an entry of either table to `fields`.
+    fn copy_entry(&self, index: u64, fields: &mut FieldList) -> Option<()> {
+        let at = usize::try_from(index).ok()?.checked_sub(1)?;
+        let start = fields.text.len();
+        let name_bytes = if let Some((name, value)) = STATIC.get(at) {
+            fields.text.extend_from_slice(name);
+            fields.text.extend_from_slice(value);
+            name.len()
+        } else {
+            let (name_bytes, text) = self.entries.get(at - STATIC.len())?;
+            fields.text.extend_from_slice(text);
+            *name_bytes
+        };
+        fields.note(start..start + name_bytes, start + name_bytes..fields.text.len());
         Some(())
     }
 
@@ -159,6 +193,7 @@ impl Table {
 
     fn insert(&mut self, name_bytes: usize, text: Box<[u8]>) {
         self.size += text.len() + FIELD_OVERHEAD;
+        self.newest = self.newest.wrapping_add(1);
         self.entries.push_front((name_bytes, text));
         self.evict();
     }
@@ -170,6 +205,10 @@ impl Table {
             self.size -= text.len() + FIELD_OVERHEAD;
         }
     }
+}
+
+fn hint_slot(name: &[u8], value: &[u8]) -> usize {
+    (name.len() * 17 + value.len() * 5 + usize::from(*name.last().unwrap_or(&0))) % HINTS
 }
 
 fn take_string(block: &mut &[u8], out: &mut Vec<u8>) -> Option<()> {

@@ -67,6 +67,22 @@ fn the_examples_of_rfc_7541_appendix_c4_are_decoded() {
 }
 
 #[test]
+fn a_field_in_the_table_is_found_among_others_with_the_same_hint() {
+    let mut encoder = Table::default();
+    let mut encode = |number: u32| {
+        let mut block = BytesMut::new();
+        encoder.encode([(&b"via"[..], number.to_string().as_bytes())].into_iter(), &mut block);
+        block
+    };
+    for newest in 1000..1600 {
+        assert!(encode(newest).len() > 1);
+        for age in [0, 0, 7, 7, 60].into_iter().filter(|age| newest - age >= 1000) {
+            assert_eq!(encode(newest - age)[..], [0x80 + 62 + age as u8]);
+        }
+    }
+}
+
+#[test]
 fn waiting_streams_take_turns() {
     let mut client = Client::new();
     for id in [1, 3, 5] {
