@@ -2,7 +2,10 @@
 
 mod order;
 
-use std::task::{Context, Waker};
+use std::{
+    io::IoSlice,
+    task::{Context, Waker},
+};
 
 use bytes::{Buf, BytesMut};
 use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
@@ -204,6 +207,30 @@ proptest! {
             encoder.encode(fields.clone(), &mut block);
             prop_assert_eq!(decoder.decode(&block, usize::MAX, &mut decoded), Ok(()));
             prop_assert!(decoded.iter().eq(fields));
+        }
+    }
+
+    #[test]
+    fn the_output_keeps_its_order_however_it_is_written(steps in vec((vec(0..1200_usize, 0..4), 1..7_usize, 0..4000_usize), 0..20)) {
+        let mut output = Output::default();
+        let mut expected = Vec::new();
+        for (lengths, room, written) in steps {
+            for length in lengths {
+                let payload: Vec<u8> = (0..length).map(|at| at as u8).collect();
+                expected.extend([0, (length >> 8) as u8, length as u8, kind::DATA, 0, 0, 0, 0, 1]);
+                expected.extend_from_slice(&payload);
+                output.data(0, 1, payload.into());
+            }
+            let mut slices = vec![IoSlice::new(&[]); room];
+            let count = output.chunks_vectored(&mut slices);
+            let offered: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect();
+            prop_assert!(expected.starts_with(&offered) && (count == room || offered == expected));
+            prop_assert_eq!(output.chunk(), &slices[0][..]);
+
+            let written = written.min(offered.len());
+            output.advance(written);
+            expected.drain(..written);
+            prop_assert_eq!(output.remaining(), expected.len());
         }
     }
 
