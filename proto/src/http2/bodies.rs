@@ -43,14 +43,14 @@ impl Session {
     pub fn send_data(&mut self, id: u32, data: Bytes, is_last: bool) -> Result<usize, StreamGone> {
         let is_due = data.is_empty()
             || (self.scheduler.precedes_queue(id.into()) && self.has_room_for(id, data.len()));
-        let stream = self.streams.get_mut(&id).ok_or(StreamGone)?;
+        let stream = self.streams.get_mut(id).ok_or(StreamGone)?;
         stream.unsent = data;
         stream.ends_with_unsent = is_last;
         if is_due {
             while self.frame_data(id) {}
         }
 
-        let stream = self.streams.get_mut(&id).ok_or(StreamGone)?;
+        let stream = self.streams.get_mut(id).ok_or(StreamGone)?;
         stream.update_queue(id, &mut self.scheduler);
         Ok(stream.unsent.len())
     }
@@ -62,7 +62,7 @@ impl Session {
         {
             let id = first as u32;
             self.frame_data(id);
-            let Some(stream) = self.streams.get_mut(&id) else { return };
+            let Some(stream) = self.streams.get_mut(id) else { return };
             stream.update_queue(id, &mut self.scheduler);
 
             // Its task can fetch the next piece during the write. Less urgent bytes would otherwise fill each such gap.
@@ -82,13 +82,13 @@ impl Session {
     fn has_room_for(&self, id: u32, bytes: usize) -> bool {
         let further_headers = bytes / PAYLOAD_BYTES_MAX * FRAME_HEADER_BYTES;
         bytes + further_headers <= self.data_room()
-            && self.streams.get(&id).is_some_and(|stream| bytes as i64 <= stream.send_window)
+            && self.streams.get(id).is_some_and(|stream| bytes as i64 <= stream.send_window)
     }
 
     /// Returns whether the stream sent a frame and has more.
     fn frame_data(&mut self, id: u32) -> bool {
         let room = self.data_room().min(PAYLOAD_BYTES_MAX);
-        let Some(stream) = self.streams.get_mut(&id) else { return false };
+        let Some(stream) = self.streams.get_mut(id) else { return false };
         let bytes = stream.unsent.len().min(room).min(stream.send_window.max(0) as usize);
         let is_last = stream.ends_with_unsent && bytes == stream.unsent.len();
         if bytes == 0 && !is_last {

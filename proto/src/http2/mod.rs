@@ -17,6 +17,7 @@ mod hpack;
 mod output;
 mod receive;
 mod session;
+mod stream_map;
 #[cfg(test)]
 mod tests;
 

@@ -236,7 +236,7 @@ impl Session {
 
     /// Trailers go no further, but malformed ones make the whole request malformed.
     fn on_trailers(&mut self, Request { id, has_body }: Request, fields: &FieldList) -> Result<(), Code> {
-        let Some(stream) = self.streams.get_mut(&id) else {
+        let Some(stream) = self.streams.get_mut(id) else {
             return require(self.recent_resets.contains(&id), Code::Protocol);
         };
         let is_valid = !has_body && fields.iter().all(|(name, value)| is_allowed(name, value));
@@ -249,7 +249,7 @@ impl Session {
     fn on_data(&mut self, frame: &Frame<'_>) -> Result<(), Code> {
         let (id, data, mut discarded) = (frame.id, frame.unpadded()?, frame.payload.len());
         self.receive_window.take(discarded)?;
-        match self.streams.get_mut(&id) {
+        match self.streams.get_mut(id) {
             Some(stream) => match stream
                 .receive_window
                 .take(discarded)
@@ -295,7 +295,7 @@ impl Session {
     }
 
     fn on_reset(&mut self, id: u32) {
-        if self.streams.get(&id).is_some_and(Stream::is_active)
+        if self.streams.get(id).is_some_and(Stream::is_active)
             && self.remove(id).is_some_and(|stream| !stream.is_response_complete)
         {
             self.wasted += 1;
@@ -320,7 +320,7 @@ impl Session {
         }
         let change = self.initial_send_window - before;
         if change != 0 {
-            for (id, stream) in &mut self.streams {
+            for (id, stream) in self.streams.iter_mut() {
                 grow(&mut stream.send_window, change)?;
                 stream.update_queue(*id, &mut self.scheduler);
             }
@@ -333,7 +333,7 @@ impl Session {
         let update = |window: &mut i64| require(bytes > 0, Code::Protocol).and(grow(window, bytes.into()));
         if id == 0 {
             update(&mut self.send_window)?;
-        } else if let Some(stream) = self.streams.get_mut(&id) {
+        } else if let Some(stream) = self.streams.get_mut(id) {
             match update(&mut stream.send_window) {
                 Ok(()) => stream.update_queue(id, &mut self.scheduler),
                 Err(code) => self.stream_error(id, code),
@@ -354,7 +354,8 @@ impl Session {
 
     fn is_full(&self) -> bool {
         let max = self.limits.streams_max as usize;
-        self.streams.len() >= max && self.streams.values().filter(|stream| stream.is_active()).count() >= max
+        self.streams.len() >= max
+            && self.streams.iter().filter(|(_, stream)| stream.is_active()).count() >= max
     }
 
     fn block_bytes_max(&self) -> usize {

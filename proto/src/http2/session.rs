@@ -7,7 +7,10 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{Code, Output, PAYLOAD_BYTES_MAX, U31_MAX, flag, hpack::Table, kind, receive::Expected, setting};
+use super::{
+    Code, Output, PAYLOAD_BYTES_MAX, U31_MAX, flag, hpack::Table, kind, receive::Expected, setting,
+    stream_map::StreamMap,
+};
 use crate::priority::Scheduler;
 
 /// A client may send this many bytes of one body before they are read, until [`Session::widen`] allows more.
@@ -43,7 +46,7 @@ pub struct Session {
     pub(super) decoder: Table,
     pub(super) encoder: Table,
     pub(super) output: Output,
-    pub(super) streams: BTreeMap<u32, Stream>,
+    pub(super) streams: StreamMap<Stream>,
     /// The unsent bytes of each stream when the connection ended. Its task may not have seen that progress yet.
     unsent_at_abort: BTreeMap<u32, usize>,
     pub(super) last_id: u32,
@@ -184,7 +187,7 @@ impl Session {
             decoder: Table::default(),
             encoder: Table::default(),
             output,
-            streams: BTreeMap::new(),
+            streams: StreamMap::default(),
             unsent_at_abort: BTreeMap::new(),
             last_id: 0,
             recent_resets: VecDeque::new(),
@@ -264,7 +267,7 @@ impl Session {
         self.refuse_new_streams(code);
         self.expected = Expected::Nothing;
         self.unsent_at_abort.extend(self.streams.iter().map(|(id, stream)| (*id, stream.unsent.len())));
-        self.streams.clear();
+        self.streams = StreamMap::default();
         self.scheduler = Scheduler::default();
     }
 
@@ -329,7 +332,7 @@ impl Session {
 
     /// Takes what has arrived of the request's body; `None` is its end.
     pub fn poll_body(&mut self, cx: &Context<'_>, id: u32) -> Poll<Option<Result<Bytes, StreamGone>>> {
-        let stream = self.streams.get_mut(&id).ok_or(StreamGone)?;
+        let stream = self.streams.get_mut(id).ok_or(StreamGone)?;
         if stream.unread.is_empty() {
             return if stream.is_request_complete { Poll::Ready(None) } else { stream.reader.wait(cx) };
         }
@@ -344,29 +347,29 @@ impl Session {
     /// Enlarges the receive windows of a stream and of the connection for good. The caller keeps both below 2 GiB.
     pub fn widen(&mut self, id: u32, stream_bytes: u32, connection_bytes: u32) {
         self.receive_window.widen(connection_bytes, 0, &mut self.output);
-        if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_request_complete) {
+        if let Some(stream) = self.streams.get_mut(id).filter(|stream| !stream.is_request_complete) {
             stream.receive_window.widen(stream_bytes, id, &mut self.output);
         }
     }
 
     /// Drops the rest of a request's body, so it holds no part of the connection's window.
     pub fn discard_body(&mut self, id: u32) {
-        if let Some(stream) = self.streams.get_mut(&id) {
+        if let Some(stream) = self.streams.get_mut(id) {
             stream.is_body_unwanted = true;
             self.receive_window.release(std::mem::take(&mut stream.unread).len(), 0, &mut self.output);
         }
     }
 
     pub fn has_window(&self, id: u32) -> bool {
-        self.streams.get(&id).is_some_and(|stream| stream.send_window > 0)
+        self.streams.get(id).is_some_and(|stream| stream.send_window > 0)
     }
 
     pub fn is_body_read(&self, id: u32) -> bool {
-        self.streams.get(&id).is_some_and(|stream| stream.is_request_complete && stream.unread.is_empty())
+        self.streams.get(id).is_some_and(|stream| stream.is_request_complete && stream.unread.is_empty())
     }
 
     pub fn has_stream(&self, id: u32) -> bool {
-        self.streams.contains_key(&id)
+        self.streams.get(id).is_some()
     }
 
     /// Forgets a stream that the server is done with. If either side is incomplete, the client gets a reset.
@@ -392,13 +395,13 @@ impl Session {
     }
 
     pub(super) fn remove(&mut self, id: u32) -> Option<Stream> {
-        let stream = self.streams.remove(&id)?;
+        let stream = self.streams.remove(id)?;
         self.scheduler.close(id.into());
         self.receive_window.release(stream.unread.len(), 0, &mut self.output);
         Some(stream)
     }
 
     fn stream(&mut self, id: u32) -> Result<&mut Stream, StreamGone> {
-        self.streams.get_mut(&id).ok_or(StreamGone)
+        self.streams.get_mut(id).ok_or(StreamGone)
     }
 }

@@ -235,6 +235,19 @@ proptest! {
     }
 
     #[test]
+    fn the_map_of_streams_acts_like_a_tree(ages in vec(0..4_u32, 0..30)) {
+        let mut map = stream_map::StreamMap::default();
+        let mut tree = std::collections::BTreeMap::new();
+        for (id, age) in (4_u32..).zip(ages) {
+            map.insert(id, age);
+            tree.insert(id, age);
+            prop_assert_eq!(map.get(id - age), tree.get(&(id - age)));
+            prop_assert_eq!(map.remove(id - age), tree.remove(&(id - age)));
+            prop_assert!(map.len() == tree.len() && map.iter().eq(&tree));
+        }
+    }
+
+    #[test]
     fn any_frame_is_accepted_or_answered_with_goaway(frames in vec((prop_oneof![11 => 0..11_u8, 1 => Just(kind::PRIORITY_UPDATE)], any::<u8>(), 0..6_u32, vec(prop_oneof![0..5_u8, any::<u8>()], 0..13)), 200)) {
         let mut client = Client::new();
         for (kind, flags, id, payload) in frames {
