@@ -287,7 +287,9 @@ impl<T: Transport> Connection<T> {
     }
 
     fn reap_tasks(&mut self) {
-        while self.tasks.try_join_next().is_some() {
+        let before = self.tasks.len();
+        while self.tasks.try_join_next().is_some() {}
+        if self.tasks.len() < before {
             self.idle_since = Instant::now();
         }
     }

@@ -7,12 +7,14 @@
 //! | --- | --- |
 //! | [`request`] | checks a request head |
 //! | [`body`] | a request body |
+//! | [`interim`] | the channel for 1xx responses |
 //! | [`budget`] | bounds the growth of all receive windows |
 //! | [`starts`] | bounds the memory of responses that the client does not read |
 
 pub(crate) mod allowance;
 pub(super) mod body;
 pub(crate) mod budget;
+mod interim;
 mod request;
 pub(crate) mod starts;
 
@@ -30,12 +32,13 @@ use bytes::Bytes;
 use futures_util::future::Either;
 use http::{HeaderMap, Method, StatusCode, Version};
 use http_body_util::{BodyExt, Empty};
-use starling_base::handler::{Begun, ClientBody, Interim, Response, Resume, is_grpc};
+use starling_base::handler::{Begun, ClientBody, Interim, RequestBody, Response, Resume, is_grpc};
 use starling_proto::{FieldList, http3::request::CheckedHead};
-use tokio::{sync::mpsc, time::timeout};
+use tokio::time::timeout;
 
 use self::{
     body::{BodySignals, ChunkSource, StreamBody},
+    interim::InterimChannel,
     starts::{LARGE_BYTES, READ_TIME, START_BYTES, Starts},
 };
 use super::{
@@ -45,9 +48,6 @@ use super::{
     refusal::Refusal,
     respond::{Abort, body_bytes, declare_length, is_connection_field},
 };
-
-/// Interim responses that may wait; more are dropped.
-const INTERIM_QUEUE: usize = 8;
 
 /// The sending half of a stream.
 pub(super) trait Wire: Send {
@@ -158,10 +158,51 @@ pub(super) fn serve(
     wire: &mut impl Wire,
     client: &Client,
 ) -> impl Future<Output = End> {
+    // A task is as large as its largest future, and spawning copies it several times. So the rarer, larger ones are boxed.
     match started.state {
-        Ok(Accepted { is_call: true, .. }) => Either::Left(Box::pin(call(started, pieces, wire, client))),
-        _ => Either::Right(exchange(started, pieces, wire, client, None)),
+        Ok(Accepted { is_call: true, .. }) => {
+            Either::Left(Either::Left(Box::pin(call(started, pieces, wire, client))))
+        }
+        Ok(Accepted { begun: Begun::Waits(resume), port, .. }) if pieces.is_none() => {
+            Either::Right(exchange_without_body(resume, started.is_head, port, wire, client))
+        }
+        _ => Either::Left(Either::Right(Box::pin(exchange(started, pieces, wire, client, None)))),
     }
+}
+
+/// Waits for the response to a request that has no body to watch, and sends it.
+async fn exchange_without_body(
+    resume: Resume,
+    is_head: bool,
+    port: Option<u16>,
+    wire: &mut impl Wire,
+    client: &Client,
+) -> End {
+    let mut interim = InterimChannel::take();
+    let mut handling = resume(no_body(), interim.sender.clone());
+    let mut owes_continue = false;
+    let answered = poll_fn(|cx| {
+        if let Poll::Ready(response) = handling.as_mut().poll(cx) {
+            return Poll::Ready(Some(response));
+        }
+        while let Poll::Ready(Some(next)) = interim.receiver.poll_recv(cx) {
+            inform(wire, next, &mut owes_continue);
+        }
+        wire.poll_gone(cx).map(|()| None)
+    });
+    let Some(mut response) = answered.await else {
+        client.shared.counters.client_aborts.increment();
+        return End::Cancelled;
+    };
+    drop(handling);
+    end_interim(wire, interim, &mut owes_continue);
+
+    let bytes = complete(&mut response, is_head, port, client);
+    send(&mut response, bytes, wire, client, None).await
+}
+
+fn no_body() -> RequestBody {
+    Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
 /// A call ends like a WebSocket: when neither side has sent anything for `tunnel_idle_timeout`.
@@ -202,10 +243,7 @@ async fn exchange(
     match answered {
         Ok((mut response, port)) => {
             let bytes = complete(&mut response, is_head, port, client);
-            ended(
-                send(response, bytes, wire, &client.starts, call).await.inspect_err(|cut| wire.reset(*cut)),
-                shared,
-            )
+            send(&mut response, bytes, wire, client, call).await
         }
         Err(Some(refusal)) => {
             refuse(wire, refusal, shared, is_head).await;
@@ -247,15 +285,15 @@ async fn answer(
         Some((pieces, bytes)) => {
             StreamBody::new(pieces, bytes, news.clone(), client.shared.clone(), call.cloned()).boxed_unsync()
         }
-        None => Empty::new().map_err(|never| match never {}).boxed_unsync(),
+        None => no_body(),
     };
-    let (interim_sender, mut interim) = mpsc::channel(INTERIM_QUEUE);
-    let mut handling = resume(body, interim_sender);
+    let mut interim = InterimChannel::take();
+    let mut handling = resume(body, interim.sender.clone());
     let response = loop {
         tokio::select! {
             biased;
             response = &mut handling => break response,
-            Some(next) = interim.recv() => inform(wire, next, &mut owes_continue),
+            Some(next) = interim.receiver.recv() => inform(wire, next, &mut owes_continue),
             () = news.changed.notified() => {
                 if let Some(refusal) = news.fault() {
                     return Err(Some(refusal));
@@ -268,13 +306,19 @@ async fn answer(
             () = poll_fn(|cx| wire.poll_gone(cx)) => return Err(None),
         }
     };
-    while let Ok(next) = interim.try_recv() {
-        inform(wire, next, &mut owes_continue);
-    }
+    end_interim(wire, interim, &mut owes_continue);
     match news.fault() {
         Some(refusal) => Err(Some(refusal)),
         None => Ok(response),
     }
+}
+
+/// Sends the interim responses that came just before the final one.
+fn end_interim(wire: &mut impl Wire, mut interim: InterimChannel, owes_continue: &mut bool) {
+    while let Ok(next) = interim.receiver.try_recv() {
+        inform(wire, next, owes_continue);
+    }
+    interim.give_back();
 }
 
 /// Sends an interim response (RFC 9113 section 8.1, RFC 9114 section 4.1). `101` exists in neither version.
@@ -316,20 +360,31 @@ fn complete(response: &mut Response, is_head: bool, port: Option<u16>, client: &
     body_bytes(response).inspect(|bytes| declare_length(&mut response.fields, *bytes))
 }
 
+/// Sends a response, or resets its stream. It borrows the response, because a future that owned it would hold it twice.
 async fn send(
-    mut response: Response,
+    response: &mut Response,
     bytes: Option<u64>,
     wire: &mut impl Wire,
-    starts: &Starts,
+    client: &Client,
     call: Option<&Moved>,
-) -> Result<(), Abort> {
-    wire.prioritise(&response.fields);
-    wire.head(response.status, &response.fields, bytes == Some(0)).await?;
-    if bytes != Some(0) {
-        send_pieces(wire, bytes, &mut response.body, starts, call).await?;
+) -> End {
+    if response.fields.has("priority") {
+        wire.prioritise(&response.fields);
     }
-    response.body.finish();
-    Ok(())
+    let mut sent = wire.head(response.status, &response.fields, bytes == Some(0)).await;
+    if sent.is_ok() && bytes != Some(0) {
+        sent = send_pieces(wire, bytes, &mut response.body, &client.starts, call).await;
+    }
+
+    let body = std::mem::replace(&mut response.body, ClientBody::empty());
+    match sent {
+        Ok(()) => body.finish(),
+        Err(cut) => {
+            drop(body);
+            wire.reset(cut);
+        }
+    }
+    ended(sent, &client.shared)
 }
 
 async fn send_pieces(
@@ -339,14 +394,15 @@ async fn send_pieces(
     starts: &Starts,
     call: Option<&Moved>,
 ) -> Result<(), Abort> {
+    // The futures that only a large body needs are boxed, which keeps the tasks of all others small.
     let mut turn = None;
     if left.is_some_and(|bytes| bytes >= LARGE_BYTES) {
         let urgency = wire.urgency();
-        turn = unless_gone(wire, starts.turn(urgency)).await?;
+        turn = Box::pin(unless_gone(wire, starts.turn(urgency))).await?;
     }
     loop {
         let next = match turn {
-            Some(_) => timeout(READ_TIME, unless_gone(wire, body.next())).await,
+            Some(_) => Box::pin(timeout(READ_TIME, unless_gone(wire, body.next()))).await,
             None => Ok(unless_gone(wire, body.next()).await),
         };
         let Ok(next) = next else {
