@@ -291,8 +291,8 @@ impl Pairs {
     fn decode(self, name: &[u8]) -> Cow<'_, [u8]> {
         match self {
             Self::Arguments | Self::RawArguments => url_decode(name),
-            Self::Cookies => percent_decode(name).into(),
-            Self::Headers | Self::ResponseHeaders => name.into(),
+            Self::Cookies if name.contains(&b'%') => percent_decode(name).into(),
+            Self::Cookies | Self::Headers | Self::ResponseHeaders => name.into(),
         }
     }
 }
@@ -436,10 +436,15 @@ impl Subject<Fact> for Facts<'_> {
                     || (key.is_none_or(|key| fields.has(key)) && fields.iter().any(visit))
             }
             Pairs::ResponseHeaders => self.response.is_some_and(|(_, fields)| fields.iter().any(visit)),
-            Pairs::Cookies => cookies(fields).any(visit),
+            Pairs::Cookies => any_cookie(fields, key.unwrap_or_default(), visit),
             Pairs::Arguments => arguments(self.query).any(visit),
             Pairs::RawArguments => arguments(split_query(&self.request.target).1).any(visit),
         }
+    }
+
+    fn any_starts_with(&self, fact: Fact, start: &[u8]) -> Option<bool> {
+        let Fact::Pairs(pairs @ Pairs::Cookies, Side::Names) = fact else { return None };
+        Some(any_cookie(&self.request.fields, start, |(name, _)| pairs.decode(name).starts_with(start)))
     }
 
     fn is_listed(&self, list: &str, value: &Value<'_>) -> bool {
@@ -476,6 +481,24 @@ pub fn cookies(fields: &FieldList) -> impl Iterator<Item = (&[u8], &[u8])> {
     fields.all("cookie").flat_map(|line| pairs(line, b';'))
 }
 
+/// Whether `visit` returns true for one of the [`cookies`] whose decoded name may begin with `start`. The first byte rules out
+/// most cookies, which then need no parsing.
+fn any_cookie<'a>(
+    fields: &'a FieldList,
+    start: &[u8],
+    mut visit: impl FnMut((&'a [u8], &'a [u8])) -> bool,
+) -> bool {
+    let may_begin = |byte: &u8| *byte == b'%' || start.first().is_none_or(|first| first == byte);
+    for line in fields.all("cookie") {
+        for cookie in pieces(line, b';') {
+            if cookie.trim_ascii_start().first().is_some_and(may_begin) && visit(pair(cookie)) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
 /// The names and values of a query, as they are written.
 pub fn arguments(query: Option<&str>) -> impl Iterator<Item = (&[u8], &[u8])> {
     pairs(query.unwrap_or_default().as_bytes(), b'&')
@@ -506,14 +529,17 @@ pub fn retain_arguments(target: &str, is_wanted: impl Fn(&[u8]) -> bool) -> Opti
 }
 
 fn pairs(text: &[u8], separator: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pieces(text, separator).filter(|piece| !piece.trim_ascii().is_empty()).map(pair)
+}
+
+fn pieces(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
-    let pieces = std::iter::from_fn(move || {
+    std::iter::from_fn(move || {
         let text = rest?;
         let end = memchr(separator, text).unwrap_or(text.len());
         rest = text.get(end + 1..);
         Some(&text[..end])
-    });
-    pieces.filter(|piece| !piece.trim_ascii().is_empty()).map(pair)
+    })
 }
 
 fn pair(text: &[u8]) -> (&[u8], &[u8]) {

@@ -64,6 +64,12 @@ impl<F: Field> Check<F> {
         match self {
             Self::Compare(term, test) => test.holds(&term.value(subject, element), subject),
             Self::Each { array, is_all, node } => {
+                if !*is_all
+                    && let Node::Leaf(Self::Compare(Term::Element, Test::StartsWith(start)), _) = &**node
+                    && let Some(holds) = subject.any_starts_with(array.field, start)
+                {
+                    return holds;
+                }
                 array.any(subject, |element| node.holds(subject, &element) != *is_all) != *is_all
             }
             Self::HasRedirect { list, .. } => subject.has_redirect(list),

@@ -60,6 +60,11 @@ pub trait Subject<F> {
         false
     }
 
+    /// Whether an element of an array begins with `start`, if there is a quicker way to tell than [`any`](Self::any).
+    fn any_starts_with(&self, _array: F, _start: &[u8]) -> Option<bool> {
+        None
+    }
+
     fn is_listed(&self, _list: &str, _value: &Value<'_>) -> bool {
         false
     }
@@ -199,6 +204,12 @@ impl<F: Field> Condition<F> {
     #[inline]
     pub fn holds(&self, subject: &impl Subject<F>) -> bool {
         self.0.root.holds(subject, &Value::Missing)
+    }
+
+    /// Whether it is one call of `path_is` or `path_starts_with`. If that holds, it also holds where letter case is ignored.
+    #[inline]
+    pub fn only_compares_path(&self) -> bool {
+        matches!(self.0.root, Node::Leaf(Check::PathIs(_) | Check::PathStartsWith(_), _))
     }
 
     /// Every comparison, also those that do not decide the result.

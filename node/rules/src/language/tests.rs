@@ -201,3 +201,27 @@ proptest! {
         let _ = Template::parse(&format!("/{text}"), None);
     }
 }
+
+proptest! {
+    #[test]
+    fn a_cookie_is_found_as_if_all_names_were_decoded(
+        lines in prop::collection::vec("(a|b|%61|%|=|;|; | ){0,12}", 0..3),
+        wanted in "[ab]{0,2}",
+    ) {
+        let fields = lines.iter().map(|line| ("cookie", line.as_str())).collect();
+        let peer = ([192, 0, 2, 7], 9).into();
+        let request = Request::get(Scheme::Https, "a.test".to_owned(), "/".to_owned(), fields, peer);
+        let names: Vec<Vec<u8>> = crate::facts::cookies(&request.fields)
+            .map(|(name, _)| percent_encoding::percent_decode(name).collect())
+            .collect();
+        let holds = |text: String| {
+            let condition: Condition = text.parse().unwrap();
+            with_facts("a.test", "/", |facts| condition.holds(&Facts { request: &request, ..*facts }))
+        };
+
+        let has_start = holds(format!("any(starts_with(http.request.cookies.names[*], {wanted:?}))"));
+        prop_assert_eq!(has_start, names.iter().any(|name| name.starts_with(wanted.as_bytes())));
+        let has_name = holds(format!("has_key(http.request.cookies, {wanted:?})"));
+        prop_assert_eq!(has_name, names.contains(&wanted.into_bytes()));
+    }
+}
