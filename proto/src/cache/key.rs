@@ -181,9 +181,9 @@ pub fn origin_target(path_and_query: &str) -> Cow<'_, str> {
     Cow::Owned(normal)
 }
 
-/// Whether a target has no escape and needs none.
+/// Whether a target has no escape and needs none. Nearly all pass, so the loop has no early exit and can be unrolled.
 #[inline]
-fn is_normal(target: &str) -> bool {
+pub(super) fn is_normal(target: &str) -> bool {
     static IS_NORMAL: [bool; 256] = {
         let (mut table, mut byte) = ([false; 256], 0_u8);
         while byte < 128 {
@@ -193,7 +193,7 @@ fn is_normal(target: &str) -> bool {
         }
         table
     };
-    target.bytes().all(|byte| IS_NORMAL[usize::from(byte)])
+    target.bytes().fold(true, |all, byte| all & IS_NORMAL[usize::from(byte)])
 }
 
 /// Percent-encodes characters that are illegal in a URI, as browsers do. Existing escapes and a stray `%` stay.
@@ -373,7 +373,11 @@ fn push_part(text: &mut String, kind: char, value: &[u8]) {
 #[inline(always)]
 fn push_escaped(text: &mut String, kind: char, value: &str) {
     text.push(kind);
-    text.push_str(itoa::Buffer::new().format(value.len()));
+    match value.len() {
+        length @ ..10 => text.push(char::from(b'0' + length as u8)),
+        length @ 10..100 => text.extend([length / 10, length % 10].map(|n| char::from(b'0' + n as u8))),
+        length => text.push_str(itoa::Buffer::new().format(length)),
+    }
     text.push(':');
     text.push_str(value);
 }

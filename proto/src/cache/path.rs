@@ -50,7 +50,19 @@ pub struct Reading<'a> {
 
 impl<'a> Readings<'a> {
     /// Targets with the same cache key have the same readings.
+    #[inline]
     pub fn of(path_and_query: &'a str) -> Self {
+        if let Some(path) = plain_path(path_and_query)
+            && key::is_normal(&path_and_query[path.len()..])
+        {
+            let target = Cow::Borrowed(path_and_query);
+            return Self { target, path_bytes: path.len(), paths: Vec::new(), is_complete: true };
+        }
+        Self::of_any_target(path_and_query)
+    }
+
+    #[inline(never)]
+    fn of_any_target(path_and_query: &'a str) -> Self {
         let target = key::origin_target(path_and_query);
         let (path, _) = key::split_query(&target);
         let path_bytes = path.len();
@@ -171,6 +183,32 @@ impl<'a> Reading<'a> {
     }
 }
 
+/// The path of a target, if a quick look shows that it is its own only reading.
+#[inline]
+pub fn plain_path(target: &str) -> Option<&str> {
+    static IS_OF_SEGMENT: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut byte = 0_u8;
+        while byte < 128 {
+            table[byte as usize] =
+                byte.is_ascii_alphanumeric() || matches!(byte, b'+'..=b'.' | b':' | b'@' | b'_' | b'~');
+            byte += 1;
+        }
+        table
+    };
+    let bytes = target.as_bytes();
+    for (at, byte) in bytes.iter().enumerate() {
+        if !IS_OF_SEGMENT[usize::from(*byte)] {
+            match byte {
+                b'/' if !matches!(bytes.get(at + 1), Some(b'/' | b'.')) => {}
+                b'?' => return Some(&target[..at]),
+                _ => return None,
+            }
+        }
+    }
+    Some(target)
+}
+
 /// The one reading for choices that neither permit nor protect, such as that of an origin: decoded, without the query,
 /// and with dot segments removed.
 pub fn resolved(path_and_query: &str) -> String {
@@ -251,6 +289,21 @@ fn remove_dot_segments(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plain_path_has_no_other_reading() {
+        assert_eq!(plain_path("/img/Logo_v1@2x.png?a=%20//"), Some("/img/Logo_v1@2x.png"));
+        for first in ' '..='é' {
+            for second in ' '..='é' {
+                let target = format!("/{first}{second}61/");
+                if let Some(path) = plain_path(&target) {
+                    let readings = Readings::of_any_target(&target);
+                    assert_eq!(readings.only(), Some(path));
+                    assert_eq!(readings.target, Readings::of(&target).target);
+                }
+            }
+        }
+    }
 
     /// Whether a rule with this prefix permits, and whether it protects.
     fn applies(prefix: &str, target: &str) -> (bool, bool) {

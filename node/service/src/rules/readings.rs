@@ -60,20 +60,6 @@ pub(crate) fn has_dot_segments(target: &str) -> bool {
         && Readings::of(path).any(|reading| reading.path().split('/').any(|segment| segment == ".."))
 }
 
-/// The path of a target, if a quick look shows that it is its own only reading.
-#[inline]
-pub(super) fn plain_path(target: &str) -> Option<&str> {
-    let mut rest = target.as_bytes();
-    loop {
-        match rest {
-            [] | [b'?', ..] => return Some(&target[..target.len() - rest.len()]),
-            [b'/', b'/' | b'.', ..] => return None,
-            [b'a'..=b'z' | b'+'..=b':' | b'@'..=b'Z' | b'_' | b'~', after @ ..] => rest = after,
-            _ => return None,
-        }
-    }
-}
-
 impl<'a> Scene<'a> {
     #[inline]
     pub fn new(service: &'a Service, protection: &'a Protection, now: Option<UnixMs>) -> Self {
@@ -153,7 +139,8 @@ impl<'a> Paths<'a> {
         let both = |facts: &Facts<'_>| {
             let holds = condition.holds(facts);
             let in_any_case = || condition.holds(&Facts { reading: facts.reading.in_any_case(), ..*facts });
-            Mask::from(holds) | Mask::from(if condition.uses().reading { in_any_case() } else { holds }) << 1
+            let case_matters = condition.uses().reading && !(holds && condition.only_compares_path());
+            Mask::from(holds) | Mask::from(if case_matters { in_any_case() } else { holds }) << 1
         };
         if self.usual.is_none() {
             return both(facts);
@@ -191,23 +178,5 @@ impl<'a> Paths<'a> {
 
     fn others(&self) -> impl Iterator<Item = (Cow<'_, str>, Reading<'_>)> {
         self.readings.iter().take(OTHERS_MAX).map(|reading| (key::encode(reading.path()), reading))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_plain_path_has_no_other_reading() {
-        assert_eq!(plain_path("/img/Logo_v1@2x.png?a=%20//"), Some("/img/Logo_v1@2x.png"));
-        for first in ' '..='é' {
-            for second in ' '..='é' {
-                let target = format!("/{first}{second}61/");
-                if let Some(path) = plain_path(&target) {
-                    assert_eq!(Readings::of(&target).only(), Some(path));
-                }
-            }
-        }
     }
 }

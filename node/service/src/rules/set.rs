@@ -11,7 +11,7 @@ use std::{
 use http::HeaderName;
 use starling_base::per_core::PerCore;
 use starling_origin::{Access, Pool, PoolError, PoolSettings};
-use starling_proto::FieldList;
+use starling_proto::{FieldList, cache::path::plain_path};
 use starling_rules::{
     Expression,
     facts::{Fact, Facts},
@@ -23,7 +23,7 @@ use starling_rules::{
 use super::{
     Protection, Rule, Source, Unset,
     compiled::{Compiled, Earlier},
-    readings::{Paths, Scene, plain_path},
+    readings::{Paths, Scene},
 };
 use crate::{RoutedRequest, Service};
 
