@@ -81,14 +81,41 @@ impl Value<'_> {
 
 /// Appends the inside of a JSON string. Bytes that are not UTF-8 become U+FFFD.
 fn escape(text: &[u8], out: &mut Vec<u8>) {
-    // The loop has no early exit, so that the compiler checks many bytes at once.
-    let is_special = |byte: u8| !(0x20..0x80).contains(&byte) | (byte == b'"') | (byte == b'\\');
-    if text.iter().fold(false, |found, byte| found | is_special(*byte)) {
+    if needs_escapes(text) {
         let quoted = serde_json::to_vec(&String::from_utf8_lossy(text)).expect("a string is JSON");
         out.extend_from_slice(&quoted[1..quoted.len() - 1]);
     } else {
         out.extend_from_slice(text);
     }
+}
+
+/// Reads blocks of 16 bytes, each of which the compiler checks at once. The last block overlaps the one before it.
+fn needs_escapes(text: &[u8]) -> bool {
+    if let Some(last) = text.last_chunk::<16>() {
+        text.as_chunks::<16>().0.iter().any(has_special) || has_special(last)
+    } else if let (Some(first), Some(last)) = (text.first_chunk::<8>(), text.last_chunk::<8>()) {
+        let mut block = [0; 16];
+        block[..8].copy_from_slice(first);
+        block[8..].copy_from_slice(last);
+        has_special(&block)
+    } else {
+        text.iter().any(|byte| is_special(*byte))
+    }
+}
+
+/// Inlined into a loop, this function compiles to several times as many instructions.
+#[inline(never)]
+fn has_special(block: &[u8; 16]) -> bool {
+    let mut marks = [0; 16];
+    for (mark, byte) in marks.iter_mut().zip(block) {
+        *mark = u8::from(is_special(*byte));
+    }
+    marks != [0; 16]
+}
+
+#[inline]
+fn is_special(byte: u8) -> bool {
+    !(0x20..0x80).contains(&byte) | (byte == b'"') | (byte == b'\\')
 }
 
 #[inline]
@@ -101,10 +128,16 @@ fn number(value: u64, out: &mut Vec<u8>) {
     }
 }
 
+/// Computes the digits without a table, so that the compiler makes all of them at once.
 fn hex(bytes: &[u8; 16], out: &mut Vec<u8>) {
-    let mut text = [0; 32];
-    hex::encode_to_slice(bytes, &mut text).expect("a byte has two digits");
-    out.extend_from_slice(&text);
+    let mut text = [[0; 2]; 16];
+    for (pair, byte) in text.iter_mut().zip(bytes) {
+        *pair = [byte >> 4, byte & 15];
+    }
+    for digit in text.as_flattened_mut() {
+        *digit += if *digit < 10 { b'0' } else { b'a' - 10 };
+    }
+    out.extend_from_slice(text.as_flattened());
 }
 
 /// Writes an address several times as fast as `Display`.
@@ -115,4 +148,33 @@ pub fn write_ip(address: IpAddr, out: &mut Vec<u8>) {
         out.push(b'.');
     }
     out.pop();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_byte_is_escaped_as_in_json_wherever_it_stands() {
+        for length in 1..50 {
+            for at in 0..length {
+                for byte in [0, 0x1f, b' ', b'"', b'\\', 0x7f, 0x80, 0xff] {
+                    let mut text = vec![b'a'; length];
+                    text[at] = byte;
+                    let mut out = Vec::new();
+                    Value::Text(&text).write_json(&mut out);
+                    assert_eq!(out, serde_json::to_vec(&String::from_utf8_lossy(&text)).unwrap());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn each_byte_has_its_hexadecimal_digits() {
+        for bytes in Vec::from_iter(0..=u8::MAX).as_chunks::<16>().0 {
+            let mut out = Vec::new();
+            Value::Hex(bytes).write(&mut out);
+            assert_eq!(out, ::hex::encode(bytes).into_bytes());
+        }
+    }
 }
