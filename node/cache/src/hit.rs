@@ -21,7 +21,7 @@ use starling_proto::{
     },
     purge::{Purged, Subject},
 };
-use starling_store::{Body, CachedHead, Object, Packed, Variants};
+use starling_store::{Body, CachedHead, HotHead, Object, Packed, Variants};
 
 use crate::{
     delivery::{Delivery, client_fields},
@@ -33,6 +33,10 @@ use crate::{
 
 /// A longer part is read slice by slice, so that a slow client holds little memory.
 const PART_BYTES_MAX: u64 = 1 << 20;
+
+/// Room for the fields that a node adds to a stored head.
+const ADDED_LINES: usize = 12;
+const ADDED_BYTES: usize = 512;
 
 /// A response from memory, and what an owner tells its peer about it.
 pub struct Hit<'a> {
@@ -56,7 +60,27 @@ impl Exchange<'_> {
     /// Serves and counts a hit from memory, if the request is one.
     #[inline]
     pub fn try_hit(&self) -> Option<Delivery> {
-        self.serve(|| self.cache.store.held(&self.key.key))
+        let store = &self.cache.store;
+        // Trust is read before the purges, so that a purge completed before trust was granted is seen.
+        let trust = self.cache.trust(self.service);
+        let result = self.cache.hit();
+        let hot = store.hot(&self.key.key);
+        let shared;
+        let held = match &hot {
+            Some(hot) => &hot.held,
+            None => {
+                shared = store.held(&self.key.key)?;
+                &shared
+            }
+        };
+
+        let hit = self.of_held(held, hot.as_deref(), trust, self.cache.clock.now_ms()).ok()?;
+        if hot.is_some() {
+            store.count_hit(held);
+        } else {
+            store.count_hit_of(&self.key.key, held);
+        }
+        Some(Delivery { result, ..hit.response })
     }
 
     /// Serves and counts a hit from what `find` returns, if it is one.
@@ -73,15 +97,40 @@ impl Exchange<'_> {
 
     #[inline]
     pub fn hit<'h>(&self, held: &'h CachedHead, trust: Trust, now: UnixMs) -> Result<Hit<'h>, Declined> {
+        self.of_held(held, None, trust, now)
+    }
+
+    /// `hot` is this core's handle to `held`, if it has one.
+    #[inline]
+    fn of_held<'h>(
+        &self,
+        held: &'h CachedHead,
+        hot: Option<&HotHead>,
+        trust: Trust,
+        now: UnixMs,
+    ) -> Result<Hit<'h>, Declined> {
         match held {
-            CachedHead::Packed(packed) => self.of_packed(packed, trust, now),
-            CachedHead::Ready(variants) => self.of_variants(variants, trust, now),
+            CachedHead::Packed(packed) => self.of_packed(packed, hot, trust, now),
+            CachedHead::Ready(variants) => self.of_variants(variants, hot, trust, now),
         }
     }
 
-    fn of_packed(&self, packed: &Arc<Packed>, trust: Trust, now: UnixMs) -> Result<Hit<'static>, Declined> {
-        let head = packed.head();
-        let fields = client_fields(lines_of(head.fields), self.request);
+    fn of_packed(
+        &self,
+        packed: &Arc<Packed>,
+        hot: Option<&HotHead>,
+        trust: Trust,
+        now: UnixMs,
+    ) -> Result<Hit<'static>, Declined> {
+        let head = hot.and_then(HotHead::packed_head).unwrap_or_else(|| packed.head());
+        let list_fields = || client_fields(lines_of(head.fields), self.request);
+        let fields = match hot {
+            // All recipients that see no tags see the same fields.
+            Some(hot) if !self.request.notes.shows_tags() => {
+                hot.client_fields.get_or_init(list_fields).with_room(ADDED_LINES, ADDED_BYTES)
+            }
+            _ => list_fields(),
+        };
         // A compressed sibling is served only beside its source.
         let is_selected = head.coding == Coding::Identity
             && head.key_text == self.key.text.as_bytes()
@@ -97,7 +146,7 @@ impl Exchange<'_> {
             return Err(Declined::Other);
         }
 
-        let body = packed.body();
+        let body = hot.and_then(|hot| hot.body(packed.body_id())).cloned().unwrap_or_else(|| packed.body());
         let total = body.len() as u64;
         let mut response = Delivery::stored(&head.times, fields, CacheResult::new(Outcome::Hit), now);
         let stored = Stored { head: &head.times, total: Some(total), body: None };
@@ -119,6 +168,7 @@ impl Exchange<'_> {
     fn of_variants<'v>(
         &self,
         variants: &'v Variants,
+        hot: Option<&HotHead>,
         trust: Trust,
         now: UnixMs,
     ) -> Result<Hit<'v>, Declined> {
@@ -157,9 +207,12 @@ impl Exchange<'_> {
             Content::None => {}
             Content::Part(part) => {
                 let file = if self.request.takes_file { store.part_as_file(body, &part) } else { None };
-                response.body = match file {
-                    Some(file) => ClientBody::file_part(file, part),
-                    None => from_memory(body, part).ok_or(Declined::Other)?,
+                response.body = match (file, hot.and_then(|hot| hot.body(body.id()))) {
+                    (Some(file), _) => ClientBody::file_part(file, part),
+                    (None, Some(whole)) => {
+                        ClientBody::full(whole.slice(part.start as usize..part.end as usize))
+                    }
+                    (None, None) => from_memory(body, part).ok_or(Declined::Other)?,
                 };
             }
             Content::Parts(_) => return Err(Declined::Other),

@@ -32,6 +32,10 @@ pub trait Cached: Clone {
     fn is_pinned(&self) -> bool {
         false
     }
+
+    /// Tells the value that it is evicted or replaced, while its shard is locked.
+    #[doc(hidden)]
+    fn on_leave(&self) {}
 }
 
 /// A cache with a byte budget. Lookups are those of the inner cache; insertions go through [`put`](Self::put).
@@ -130,6 +134,7 @@ impl<K: Eq, V: Cached> Lifecycle<K, V> for Rules {
         if displaced.written != Some(key) {
             self.evicted.fetch_add(1, Relaxed);
         }
+        value.on_leave();
         displaced.values.push(value);
     }
 }

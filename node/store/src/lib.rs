@@ -32,6 +32,7 @@ mod disk;
 mod errors;
 pub mod eviction;
 mod hot_files;
+mod hot_heads;
 mod index;
 mod index_recovery;
 mod inspect;
@@ -50,6 +51,7 @@ mod recent_entries;
 mod recent_reads;
 mod record;
 mod reserve;
+mod residence;
 mod settings;
 mod stall;
 mod stored_urls;
@@ -89,6 +91,8 @@ pub use codec::CodecError;
 #[doc(hidden)]
 pub use disk::{segment_bytes, usable_bytes};
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
+#[doc(hidden)]
+pub use hot_heads::HotHead;
 pub use inspect::{InspectError, StoredCopy};
 pub use logs::Logs;
 pub use memory::CachedHead;
@@ -101,6 +105,7 @@ pub use volumes::{DiskStatus, VOLUME_DIRECTORY};
 
 use disk::Job;
 use hot_files::HotFiles;
+use hot_heads::HotHeads;
 
 use purges::Purges;
 use reserve::Reserve;
@@ -121,6 +126,7 @@ struct Inner {
     disks: Arc<Disks>,
     purges: Arc<Purges>,
     files: Arc<HotFiles>,
+    hot_heads: Arc<HotHeads>,
     health: Arc<DiskHealth>,
     reserve: Arc<Reserve>,
     urls: Arc<StoredUrls>,
@@ -197,6 +203,20 @@ impl Store {
         }
     }
 
+    /// This core's handle to what [`held`](Self::held) would return, if it has one. A caller that serves it calls
+    /// [`count_hit`](Self::count_hit).
+    #[doc(hidden)]
+    pub fn hot(&self, key: &Key) -> Option<Arc<HotHead>> {
+        let hot = self.0.hot_heads.get(key)?;
+        let is_unpurged = match &hot.held {
+            CachedHead::Packed(packed) => packed.is_unpurged(&self.0.purges),
+            CachedHead::Ready(variants) => {
+                variants.objects.iter().all(|object| self.purged(object) != Purged::Hard)
+            }
+        };
+        is_unpurged.then_some(hot)
+    }
+
     /// Counts a hit. An object from disk that gets hits is packed, like one from the origin.
     pub fn count_hit(&self, held: &CachedHead) {
         if matches!(held, CachedHead::Ready(variants) if self.count_load(variants)) {
@@ -216,6 +236,7 @@ impl Store {
     pub fn count_hit_of(&self, key: &Key, held: &CachedHead) {
         self.count_hit(held);
         self.0.tiers.count_head(key, held);
+        self.0.hot_heads.count_hit(key);
     }
 
     /// Counts the request that fetched an object towards the popularity of its key.
@@ -499,6 +520,7 @@ impl Store {
         tiers.volumes.is_handed_over.store(true, Relaxed);
         self.close().await;
         tiers.memory.retire();
+        self.0.hot_heads.clear();
         let index = tiers.index.clone();
         // If the disk hangs, the next process reports the lock.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, spawn_blocking(move || index.close())).await;

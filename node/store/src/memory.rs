@@ -18,6 +18,7 @@ use super::{
     object::Variants,
     packed::Packed,
     recent_reads::RecentReads,
+    residence::Residence,
     settings::Settings,
 };
 
@@ -74,6 +75,20 @@ pub enum CachedHead {
 }
 
 impl CachedHead {
+    pub(crate) fn residence(&self) -> &Residence {
+        match self {
+            Self::Ready(variants) => &variants.residence,
+            Self::Packed(packed) => &packed.residence,
+        }
+    }
+
+    pub(crate) fn weight(&self) -> u64 {
+        match self {
+            Self::Ready(variants) => variants.weight(),
+            Self::Packed(packed) => packed.weight(),
+        }
+    }
+
     /// The service and the body id of the first variant.
     pub(crate) fn first(&self) -> Option<(&str, u64)> {
         match self {
@@ -87,8 +102,7 @@ impl Cached for Entry {
     fn weight(&self) -> u64 {
         ENTRY_BYTES
             + match self {
-                Self::Head(CachedHead::Ready(variants)) => variants.weight(),
-                Self::Head(CachedHead::Packed(packed)) => packed.weight(),
+                Self::Head(held) => held.weight(),
                 Self::Slice(slice) => slice.0.len() as u64 + 64,
             }
     }
@@ -96,9 +110,16 @@ impl Cached for Entry {
     fn is_pinned(&self) -> bool {
         match self {
             Self::Head(CachedHead::Ready(variants)) => {
-                variants.objects.iter().any(|object| object.is_pinned())
+                variants.residence.is_pinned() || variants.objects.iter().any(|object| object.is_pinned())
             }
-            Self::Head(CachedHead::Packed(_)) | Self::Slice(_) => false,
+            Self::Head(CachedHead::Packed(packed)) => packed.residence.is_pinned(),
+            Self::Slice(_) => false,
+        }
+    }
+
+    fn on_leave(&self) {
+        if let Self::Head(held) = self {
+            held.residence().end();
         }
     }
 }
@@ -188,7 +209,10 @@ impl Memory {
     }
 
     pub fn remove_head(&self, key: &Key) {
-        self.cache.remove(&MemKey::Head(*key));
+        self.cache.remove_if(&MemKey::Head(*key), |entry| {
+            entry.on_leave();
+            true
+        });
     }
 
     pub fn put_slice(&self, body: u64, start: u64, slice: Arc<SliceBuf>) {

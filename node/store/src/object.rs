@@ -16,7 +16,7 @@ use starling_proto::{
     ring::Hop,
 };
 
-use super::body::Body;
+use super::{body::Body, residence::Residence};
 
 /// An object's metadata when its body starts to arrive.
 #[derive(Clone, Debug)]
@@ -185,6 +185,7 @@ pub struct Variants {
     pub(super) is_from_disk: bool,
     /// The request that read them from disk has not been counted as a disk hit yet.
     pub(super) is_uncounted: AtomicBool,
+    pub(super) residence: Residence,
 }
 
 impl Variants {
@@ -193,7 +194,13 @@ impl Variants {
         objects.shrink_to_fit();
         let weight = objects.iter().map(|object| object.weight()).sum::<u64>()
             + (size_of::<Self>() + 2 * ALLOCATION) as u64;
-        Self { objects, weight, is_from_disk: false, is_uncounted: AtomicBool::new(false) }
+        Self {
+            objects,
+            weight,
+            is_from_disk: false,
+            is_uncounted: AtomicBool::new(false),
+            residence: Residence::default(),
+        }
     }
 
     pub(super) fn from_disk(objects: Vec<Arc<Object>>) -> Self {

@@ -9,6 +9,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     DiskSettings, Inner, OpenError, Settings, Store, disk,
     hot_files::HotFiles,
+    hot_heads::HotHeads,
     index::{Index, StartupState, Tuning},
     logs::{self, Logs},
     memory,
@@ -79,6 +80,8 @@ impl Store {
         tasks.keep_until("index recovery", &stop, logs.clone().recover(outdate_if_damaged));
         let files = Arc::new(HotFiles::new(tiers.clone()));
         tasks.keep_until("hot files", &stop, files.clone().expire());
+        let hot_heads = Arc::new(HotHeads::new(tiers.clone()));
+        tasks.keep_until("hot heads", &stop, hot_heads.clone().expire());
         tasks.keep_until("transit", &stop, crate::transit::expire(tiers.clone()));
         let reserve = Arc::new(Reserve::new(&dir));
         tasks.keep_until("disk reserve", &stop, reserve.clone().run(purges.clone()));
@@ -88,6 +91,7 @@ impl Store {
             disks,
             purges,
             files,
+            hot_heads,
             health,
             reserve,
             urls,

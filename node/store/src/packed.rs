@@ -31,6 +31,7 @@ use super::{
     codec,
     object::{ALLOCATION, NewObject, Object},
     purges::Purges,
+    residence::Residence,
     tiers::Tiers,
 };
 
@@ -48,6 +49,7 @@ pub struct Packed {
     /// An encoded [`PackedHead`], then an encoded [`Details`].
     meta: Box<[u8]>,
     body: Box<[u8]>,
+    pub(super) residence: Residence,
 }
 
 /// The part of a packed object that a hit reads. Decoding it copies no text.
@@ -76,7 +78,24 @@ struct Details<'a> {
     tags: Cow<'a, [String]>,
 }
 
-impl PackedHead<'_> {
+impl<'a> PackedHead<'a> {
+    #[inline]
+    pub(super) fn new(key_text: &'a [u8], head: &'a StoredHead, coding: Coding) -> Self {
+        Self {
+            key_text,
+            times: StoredHead {
+                headers: PackedFields::default(),
+                vary: Vec::new(),
+                tags: Vec::new(),
+                ..*head
+            },
+            coding,
+            vary: head.vary.iter().map(|(name, value)| (&**name, value.as_deref())).collect(),
+            fields: head.headers.as_bytes(),
+            facts: OnceLock::new(),
+        }
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "read `fields`")]
     pub fn hit_fields(&self) -> Option<HitFields<'_>> {
@@ -87,7 +106,7 @@ impl PackedHead<'_> {
         })
     }
 
-    fn unpack(&self, tags: Vec<String>) -> StoredHead {
+    pub(super) fn unpack(&self, tags: Vec<String>) -> StoredHead {
         let vary =
             self.vary.iter().map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned))).collect();
         StoredHead { headers: PackedFields::from_bytes(self.fields.into()), vary, tags, ..self.times }
@@ -108,19 +127,7 @@ impl Packed {
     /// None where it cannot be packed, or would gain nothing.
     pub(super) fn of(object: &Object) -> Option<Self> {
         let body = object.body.inline().filter(|body| body.len() <= BODY_BYTES_MAX)?;
-        let head = PackedHead {
-            key_text: object.key_text.as_bytes(),
-            times: StoredHead {
-                headers: PackedFields::default(),
-                vary: Vec::new(),
-                tags: Vec::new(),
-                ..object.head
-            },
-            coding: object.coding,
-            vary: object.head.vary.iter().map(|(name, value)| (&**name, value.as_deref())).collect(),
-            facts: OnceLock::new(),
-            fields: object.head.headers.as_bytes(),
-        };
+        let head = PackedHead::new(object.key_text.as_bytes(), &object.head, object.coding);
         let is_told = key::url_of(&object.key_text).is_some_and(|url| url == object.url);
         let details =
             Details { url: (!is_told).then(|| (&object.url).into()), tags: (&object.head.tags).into() };
@@ -132,6 +139,7 @@ impl Packed {
             // Copies have the exact size; a vector that shrinks keeps its block.
             meta: codec::encode(&(head, details)).ok()?[..].into(),
             body: body[..].into(),
+            residence: Residence::default(),
         })
     }
 

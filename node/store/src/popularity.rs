@@ -155,13 +155,17 @@ impl Popularity {
         });
     }
 
+    /// The clock by which scores fade.
+    pub(crate) fn fading_ticks(&self) -> u32 {
+        ticks(&self.promotions).saturating_sub(GRACE_TICKS)
+    }
+
     fn with<T>(&self, Item(hash): Item, creates: bool, act: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         if self.capacity.load(Relaxed) == 0 {
             return None;
         }
         let mut shard = self.shards[(hash >> 32) as usize % SHARDS].lock();
-        let ticks = |clock: &AtomicU64| (clock.load(Relaxed) >> 32) as u32;
-        let now = (ticks(&self.promotions).saturating_sub(GRACE_TICKS), ticks(&self.first_requests));
+        let now = (self.fading_ticks(), ticks(&self.first_requests));
         if now != shard.ticks {
             let before = std::mem::replace(&mut shard.ticks, now);
             shard.age(now.0.wrapping_sub(before.0), now.1.wrapping_sub(before.1));
@@ -176,6 +180,10 @@ impl Popularity {
         let scaled = (u128::from(bytes + HEAD_BYTES) * TICKS_PER_CAPACITY) << 32;
         clock.fetch_add((scaled / u128::from(self.capacity.load(Relaxed).max(1))) as u64, Relaxed);
     }
+}
+
+fn ticks(clock: &AtomicU64) -> u32 {
+    (clock.load(Relaxed) >> 32) as u32
 }
 
 impl Entry {

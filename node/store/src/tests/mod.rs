@@ -9,6 +9,7 @@ mod downloads;
 mod epochs;
 mod failing;
 mod growth;
+mod handles;
 mod hanging;
 mod hits;
 mod logs;
