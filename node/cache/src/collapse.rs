@@ -13,7 +13,7 @@ use std::{
     collections::hash_map::Entry,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{
-        Arc,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -145,9 +145,15 @@ pub struct InFlightFetch {
     want: Option<CollapseKey>,
     /// The fetch waits only for hops above this one.
     hop: Hop,
-    outcome: watch::Sender<FetchOutcome>,
+    /// The first follower makes the channel, since most fetches have none.
+    outcome: OnceLock<watch::Sender<FetchOutcome>>,
     /// Set if the key was invalidated after the request was sent, so the response may predate the invalidation.
     outdated: AtomicBool,
+}
+
+/// While it exists, the leader of a fetch counts as waiting. It is the only weak reference to a fetch.
+pub struct WaitingLeader {
+    _fetch: Weak<InFlightFetch>,
 }
 
 /// A request's role in a collapsed fetch.
@@ -233,7 +239,7 @@ impl InFlightFetches {
     /// The number of requests waiting for a fetch.
     pub fn waiting(&self) -> usize {
         let fetches = self.fetches.iter().flat_map(|shard| shard.lock().clone().into_values()).flatten();
-        fetches.map(|inflight| inflight.outcome.receiver_count()).sum()
+        fetches.map(|inflight| Arc::weak_count(&inflight) + inflight.followers()).sum()
     }
 
     /// The number of fetches started. Later fetches have greater sequence numbers.
@@ -243,7 +249,7 @@ impl InFlightFetches {
 
     fn begin(&self, want: Option<CollapseKey>, hop: Hop) -> Arc<InFlightFetch> {
         let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        let outcome = watch::Sender::new(FetchOutcome::Pending);
+        let outcome = OnceLock::new();
         Arc::new(InFlightFetch { number, want, hop, outcome, outdated: AtomicBool::new(false) })
     }
 
@@ -262,8 +268,8 @@ impl InFlightFetches {
                 at_key.remove();
             }
         }
-        if inflight.want.is_some() {
-            inflight.outcome.send_replace(outcome);
+        if let Some(followers) = inflight.outcome.get() {
+            followers.send_replace(outcome);
         }
     }
 
@@ -332,8 +338,17 @@ impl InFlightFetches {
 }
 
 impl InFlightFetch {
-    pub fn outcome(&self) -> watch::Receiver<FetchOutcome> {
-        self.outcome.subscribe()
+    /// The caller holds the lock of the table that has this fetch, so that its completion cannot miss the channel.
+    fn outcome(&self) -> watch::Receiver<FetchOutcome> {
+        self.outcome.get_or_init(|| watch::Sender::new(FetchOutcome::Pending)).subscribe()
+    }
+
+    fn followers(&self) -> usize {
+        self.outcome.get().map_or(0, watch::Sender::receiver_count)
+    }
+
+    pub fn count_leader(self: &Arc<Self>) -> WaitingLeader {
+        WaitingLeader { _fetch: Arc::downgrade(self) }
     }
 
     /// Whether the key was invalidated after this fetch started.
@@ -423,6 +438,20 @@ mod tests {
         fills.complete(key, &inflight, FetchOutcome::Pending);
         drop(inflight);
         assert!(completed(follower).await.is_none());
+    }
+
+    #[test]
+    fn leaders_and_followers_count_while_they_wait() {
+        let fills = InFlightFetches::default();
+        let key = Key::of("k");
+        let Joined::Leader(inflight) = join(&fills, key, &whole()) else { panic!("the first leads") };
+        let leader = inflight.count_leader();
+        let follower = join(&fills, key, &whole());
+        assert_eq!(fills.waiting(), 2);
+        drop(leader);
+        assert_eq!(fills.waiting(), 1);
+        drop(follower);
+        assert_eq!(fills.waiting(), 0);
     }
 
     #[test]

@@ -6,10 +6,9 @@ use http::{Method, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_outcomes::cause::Cause;
 use starling_proto::{
+    Key,
     cache::{
-        NoStoreReason,
-        key::PrimaryKey,
-        personal,
+        NoStoreReason, personal,
         range::{self, Selected},
         validate, vary,
     },
@@ -22,7 +21,7 @@ use tokio::sync::oneshot;
 
 use super::{
     confirmation::Confirmation,
-    state::{Fill, FillResult, LeaderOnly},
+    state::{Fill, FillResult},
 };
 use crate::{
     blocks::joining,
@@ -51,20 +50,20 @@ enum Answered {
 /// Releases the followers even if the fetch's task is lost.
 struct FetchGuard {
     cache: Arc<Cache>,
-    key: Arc<PrimaryKey>,
+    key: Key,
     inflight: Arc<InFlightFetch>,
     completed: bool,
 }
 
 impl FetchGuard {
-    fn of(fill: &Fill, inflight: &Arc<InFlightFetch>) -> Self {
+    fn of(fill: &Fill, inflight: Arc<InFlightFetch>) -> Self {
         let cache = Arc::clone(&fill.cache);
-        Self { cache, key: Arc::clone(&fill.key), inflight: Arc::clone(inflight), completed: false }
+        Self { cache, key: fill.key.key, inflight, completed: false }
     }
 
     fn complete(&mut self, outcome: FetchOutcome) {
         self.completed = true;
-        self.cache.fills.complete(self.key.key, &self.inflight, outcome);
+        self.cache.fills.complete(self.key, &self.inflight, outcome);
     }
 }
 
@@ -77,31 +76,28 @@ impl Drop for FetchGuard {
 }
 
 impl Fill {
-    /// Runs the fetch in its own task, which outlives the client. Unshareable parts go to `leader`.
-    pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<LeaderOnly>) {
+    /// Runs the fetch in its own task, which outlives the client. `leader` gets the whole result, and followers what can be shared.
+    pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<FillResult>) {
         let cache = Arc::clone(&self.cache);
-        let mut guard = FetchGuard::of(&self, &inflight);
+        let mut guard = FetchGuard::of(&self, inflight);
         cache.background.spawn(cache.turns.after_hits(Box::pin(async move {
-            match self.run(&inflight).await {
-                FillResult::Shared(outcome, fields) => {
-                    let _ = leader.send(LeaderOnly::Fields(fields));
-                    guard.complete(outcome);
-                }
+            let filled = self.run(&guard.inflight).await;
+            match &filled {
+                FillResult::Shared(outcome, _) => guard.complete(outcome.clone()),
                 FillResult::Unstored(reply, reason) => {
-                    self.remember(&reply, reason);
-                    guard.complete(FetchOutcome::Unshareable(reason));
-                    // If the leader is gone, the reply is dropped, which cancels the transfer.
-                    let _ = leader.send(LeaderOnly::Reply(reply, reason));
+                    self.remember(reply, *reason);
+                    guard.complete(FetchOutcome::Unshareable(*reason));
                 }
             }
+            // If the leader is gone, a reply that is not stored is dropped, which cancels the transfer.
+            let _ = leader.send(filled);
         })));
     }
 
     /// Runs the fill for one request, without collapsing.
     pub async fn alone(&self) -> FillResult {
-        let inflight = self.cache.fills.alone(self.key.key);
-        let guard = FetchGuard::of(self, &inflight);
-        let filled = self.run(&inflight).await;
+        let guard = FetchGuard::of(self, self.cache.fills.alone(self.key.key));
+        let filled = self.run(&guard.inflight).await;
         drop(guard);
         if let FillResult::Unstored(reply, reason) = &filled {
             self.remember(reply, *reason);

@@ -51,14 +51,6 @@ pub enum FillResult {
     Unstored(Box<Reply>, Unstored),
 }
 
-/// The part of a response that followers must not see.
-pub enum LeaderOnly {
-    /// Fields to add to the shared response.
-    Fields(HeaderMap),
-    /// The whole response, and why it cannot be shared.
-    Reply(Box<Reply>, Unstored),
-}
-
 impl FillResult {
     /// A result without fields for the leader alone.
     pub(super) fn of(outcome: FetchOutcome) -> Self {

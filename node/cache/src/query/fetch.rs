@@ -22,7 +22,7 @@ use crate::{
     ask::Ask,
     blocks::joining,
     collapse::{self, CollapseKey, FetchOutcome, InFlightFetch, Joined, Part, Selecting, UpstreamStatus},
-    fill::state::{Fill, FillResult, LeaderOnly},
+    fill::state::{Fill, FillResult},
     upstream::Upstream,
 };
 
@@ -99,22 +99,25 @@ impl Query<'_> {
         reason: FetchReason,
     ) -> impl Future<Output = Step> {
         let (sender, receiver) = oneshot::channel();
-        let waiting = inflight.outcome();
+        let waiting = inflight.count_leader();
         fill.lead(inflight, sender);
         async move {
-            let outcome = collapse::completed(waiting).await;
-            match receiver.await {
-                Ok(LeaderOnly::Reply(reply, unstored)) => return self.not_stored(reply, reason, unstored),
-                Ok(LeaderOnly::Fields(fields)) => self.own = fields,
+            let outcome = match receiver.await {
+                Ok(FillResult::Unstored(reply, unstored)) => return self.not_stored(reply, reason, unstored),
+                Ok(FillResult::Shared(outcome, fields)) => {
+                    self.own = fields;
+                    outcome
+                }
                 Err(_) => return lost(),
-            }
+            };
+            drop(waiting);
             match outcome {
-                Some(FetchOutcome::Object(object, answered)) => self.filled(object, &answered, reason, false),
-                Some(FetchOutcome::Stale(object, stale, upper)) => {
+                FetchOutcome::Object(object, answered) => self.filled(object, &answered, reason, false),
+                FetchOutcome::Stale(object, stale, upper) => {
                     self.filled_stale(object, stale_if_error(reason, stale, upper), reason)
                 }
-                Some(FetchOutcome::Failed(error)) => Step::Failed(Synthetic::of_failure(&error)),
-                Some(FetchOutcome::Unshareable(_) | FetchOutcome::Pending) | None => lost(),
+                FetchOutcome::Failed(error) => Step::Failed(Synthetic::of_failure(&error)),
+                FetchOutcome::Unshareable(_) | FetchOutcome::Pending => lost(),
             }
         }
     }
