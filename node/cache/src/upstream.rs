@@ -70,7 +70,7 @@ pub struct Upstream {
     pub(crate) cache: Arc<Cache>,
     pub(crate) service: Arc<Service>,
     requester: Requester,
-    /// The URL that purges match against.
+    /// The URL that purges match a peer's response against. It is empty without a mesh.
     url: String,
     view: Option<Arc<View>>,
     hop: Hop,
@@ -96,7 +96,7 @@ pub struct UpstreamRequest<'a> {
     pub forward: &'a Forward,
     pub purpose: Purpose,
     /// Where 1xx responses of the origin go.
-    pub interim: Option<mpsc::Sender<Interim>>,
+    pub interim: Option<&'a mpsc::Sender<Interim>>,
 }
 
 /// The request to one peer.
@@ -192,7 +192,7 @@ impl Upstream {
             cache: Arc::clone(cache),
             service: Arc::clone(service),
             requester: requester.clone(),
-            url: url.to_owned(),
+            url: if cache.mesh.is_some() { url.to_owned() } else { String::new() },
             view: None,
             hop: requester.hop.max(Hop::Owner),
             candidates: Vec::new(),
@@ -322,13 +322,14 @@ impl Upstream {
         self.failed = true;
     }
 
-    /// Tries the candidates in order. The next call starts with the one that responded, unless it is
-    /// [skipped](Self::skip).
+    /// Whether [`ask_peers`](Self::ask_peers) has nothing to do.
+    pub fn goes_straight_to_origin(&self) -> bool {
+        self.next_peer().is_none() && !self.is_copy && !self.failed
+    }
+
+    /// Tries the candidates in order. The next call starts with the one that responded, unless it is [skipped](Self::skip).
     pub async fn ask(&mut self, asked: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
-        match self.ask_peers(asked).await {
-            Some(result) => result,
-            None => self.ask_origin(asked).await,
-        }
+        if let Some(result) = self.ask_peers(asked).await { result } else { self.ask_origin(asked).await }
     }
 
     /// Tries the candidates before the origin in order. Returns `None` when it is the origin's turn.
@@ -404,7 +405,7 @@ impl Upstream {
             service: &self.service,
             request: asked.request,
             forward: asked.forward,
-            interim: asked.interim.clone(),
+            interim: asked.interim.cloned(),
             errand: Errand::Cacheable(self.known.as_ref().map(|known| Arc::clone(&known.whereabouts))),
         });
         asked.map_ok(|mut reply| {

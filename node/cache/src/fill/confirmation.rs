@@ -242,7 +242,7 @@ impl Fill {
         upstream: &Upstream,
         inflight: &InFlightFetch,
     ) -> Confirmation {
-        match Box::pin(self.receive(reply, Some(old), upstream, inflight)).await {
+        match Box::pin(self.receive(Box::new(reply), Some(old), upstream, inflight)).await {
             FillResult::Shared(outcome, _) => Confirmation::Ended(FillResult::of(outcome)),
             FillResult::Unstored(..) => Confirmation::Refused(Refusal::default()),
         }

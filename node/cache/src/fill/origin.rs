@@ -25,7 +25,12 @@ impl Fill {
         upstream: &Upstream,
         request: UpstreamRequest<'_>,
         stored: Option<&Arc<Object>>,
-    ) -> Result<Reply, FetchError> {
+    ) -> Result<Box<Reply>, FetchError> {
+        // The client has asked for just what the cache would, so there is nothing to choose.
+        if self.upstream.sent.is_none() && self.part == Part::Whole {
+            return upstream.ask_origin(&request).await.map(Box::new);
+        }
+
         let expected = self.cache.fills.expected.get(&self.key.key).unwrap_or_default();
         // A key without a verdict was always stored or never, and a copy shows which. A bucket can be asked without effects.
         let is_storable = expected.is_storable.unwrap_or_else(|| {
@@ -42,7 +47,7 @@ impl Fill {
         if as_sent.is_some() {
             reply.asked = Asked::AsSent;
         }
-        Ok(reply)
+        Ok(Box::new(reply))
     }
 
     /// The client's request, if `fetch` asks for something else.

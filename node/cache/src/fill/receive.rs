@@ -32,7 +32,7 @@ impl Fill {
     /// Takes a response that is no validation of the `stored` copy.
     pub(super) async fn receive(
         &self,
-        mut reply: Reply,
+        mut reply: Box<Reply>,
         stored: Option<&Arc<Object>>,
         upstream: &Upstream,
         inflight: &InFlightFetch,
@@ -67,7 +67,7 @@ impl Fill {
                 if let Some(old) = stored {
                     Box::pin(self.retire(old, &reply, unstored)).await;
                 }
-                return FillResult::Unstored(Box::new(reply), unstored);
+                return FillResult::Unstored(reply, unstored);
             }
         };
 

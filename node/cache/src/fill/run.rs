@@ -40,7 +40,7 @@ struct Attempt<'a> {
 
 /// How an attempt has ended.
 enum Answered {
-    Reply(Reply),
+    Reply(Box<Reply>),
     /// The fill has its result without a reply of its own.
     Ended(FillResult),
     /// The next candidate is to be asked.
@@ -138,7 +138,7 @@ impl Fill {
     /// Fetches until a response is usable.
     async fn fetch(&self, inflight: &InFlightFetch) -> FillResult {
         let mut stored = self.stored.as_ref();
-        let mut upstream = self.upstream.clone();
+        let mut upstream = Cow::Borrowed(&self.upstream);
         loop {
             stored = stored.filter(|object| self.exchange().purged(object) != Purged::Hard);
             let attempt = self.attempt(stored);
@@ -146,7 +146,7 @@ impl Fill {
                 Answered::Reply(reply) => reply,
                 Answered::Ended(result) => return result,
                 Answered::Outdated => {
-                    upstream.skip();
+                    upstream.to_mut().skip();
                     continue;
                 }
             };
@@ -156,7 +156,7 @@ impl Fill {
             if reply.status != StatusCode::NOT_MODIFIED || is_as_sent {
                 match self.receive(reply, stored, &upstream, inflight).await {
                     // A truncated range does not satisfy the client's request.
-                    FillResult::Unstored(reply, _) if reply.is_cut() => upstream.go_to_origin(),
+                    FillResult::Unstored(reply, _) if reply.is_cut() => upstream.to_mut().go_to_origin(),
                     filled => return filled,
                 }
             } else if let Some(old) = attempt.validated {
@@ -168,7 +168,7 @@ impl Fill {
                 // The 304 is for another representation, or forbids storing. The next attempt is unconditional.
                 stored = None;
             } else if reply.is_of_peer() {
-                upstream.skip();
+                upstream.to_mut().skip();
             } else {
                 let kind = FetchErrorKind::BadResponse(BadResponse::NotModified);
                 let error = FetchError { kind, origin: reply.source, source: None };
@@ -214,14 +214,19 @@ impl Fill {
         &self,
         forward: &Forward,
         stored: Option<&Arc<Object>>,
-        upstream: &mut Upstream,
+        upstream: &mut Cow<'_, Upstream>,
         inflight: &InFlightFetch,
     ) -> Answered {
-        let interim = self.interim.clone();
+        let interim = self.interim.as_ref();
         let request = UpstreamRequest { request: &self.request, forward, purpose: Purpose::Object, interim };
-        let sent_ms = self.cache.clock.now_ms();
+        let sent_ms = stored.map(|_| self.cache.clock.now_ms());
         let mut refusal = None;
-        let fetched = match upstream.ask_peers(&request).await {
+        let of_peer = if upstream.goes_straight_to_origin() {
+            None
+        } else {
+            upstream.to_mut().ask_peers(&request).await.map(|fetched| fetched.map(Box::new))
+        };
+        let fetched = match of_peer {
             Some(fetched) => fetched,
             None => {
                 if let Some(old) = stored.filter(|old| self.can_serve_after_304(old)) {
@@ -239,7 +244,7 @@ impl Fill {
             Err(error) => return Answered::Ended(FillResult::of(self.failed(error, stored))),
         };
 
-        if let Some(old) = stored {
+        if let Some((old, sent_ms)) = stored.zip(sent_ms) {
             // A peer may still have the version that this node's copy has replaced.
             if reply.status != StatusCode::NOT_MODIFIED
                 && reply.is_older_than(old, sent_ms, self.cache.clock.now_ms())

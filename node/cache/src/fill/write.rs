@@ -35,7 +35,7 @@ impl Fill {
     pub(super) async fn store(
         &self,
         admitted: Admitted,
-        reply: Reply,
+        reply: Box<Reply>,
         upstream: &Upstream,
         inflight: &InFlightFetch,
     ) -> FetchOutcome {

@@ -70,7 +70,8 @@ impl Query<'_> {
         let Ask { service, requester, request, bypass, .. } = &*self.ask;
         let interim = self.ask.interim();
         let Some(reason) = bypass else {
-            let asked = UpstreamRequest { request, forward, purpose: Purpose::Pass, interim };
+            let asked =
+                UpstreamRequest { request, forward, purpose: Purpose::Pass, interim: interim.as_ref() };
             return Box::pin(async { self.upstream(self.offset()).ask(&asked).await }).await;
         };
         let errand = Errand::Bypass(reason, body);
