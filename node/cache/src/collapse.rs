@@ -312,18 +312,24 @@ impl InFlightFetches {
         &self,
         key: &Key,
         request: impl FnOnce() -> &'r FieldList,
-        now: UnixMs,
+        now: impl FnOnce() -> UnixMs,
     ) -> bool {
         let known = self.unshareable.get(key);
         known.is_some_and(|(until, variant)| {
-            now < until && variant.is_none_or(|variant| variant.values == hash_of(&variant.names, request()))
+            now() < until
+                && variant.is_none_or(|variant| variant.values == hash_of(&variant.names, request()))
         })
     }
 
     /// The request's values of the fields that a recent unshareable response varied by.
-    pub fn selecting(&self, key: &Key, request: &FieldList, now: UnixMs) -> Option<Selecting> {
+    pub fn selecting(
+        &self,
+        key: &Key,
+        request: &FieldList,
+        now: impl FnOnce() -> UnixMs,
+    ) -> Option<Selecting> {
         let (until, variant) = self.unshareable.get(key)?;
-        if now < until + VARY_MS { Some(values_of(&variant?.names, request)) } else { None }
+        if now() < until + VARY_MS { Some(values_of(&variant?.names, request)) } else { None }
     }
 
     /// The number of keys with an in-flight fetch.
@@ -460,7 +466,7 @@ mod tests {
         let key = Key::of("k");
         let request = FieldList::default();
         fills.remember_unshareable(key, Vec::new(), &request, 1_000);
-        assert!(fills.is_unshareable(&key, || &request, 1_500));
-        assert!(!fills.is_unshareable(&key, || &request, 1_000 + UNSHAREABLE_MS));
+        assert!(fills.is_unshareable(&key, || &request, || 1_500));
+        assert!(!fills.is_unshareable(&key, || &request, || 1_000 + UNSHAREABLE_MS));
     }
 }

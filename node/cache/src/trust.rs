@@ -237,8 +237,7 @@ impl Exchange<'_> {
     }
 
     /// Waits out the millisecond of a write to the request's URLs, in which a fetch would count as preceding it.
-    pub(crate) async fn settle_writes(self) {
-        let now = self.cache.clock.now_ms();
+    pub(crate) async fn settle_writes(self, now: u64) {
         let is_written = |url: Cow<'_, str>| {
             self.cache
                 .writes

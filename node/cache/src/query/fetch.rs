@@ -182,7 +182,7 @@ impl Query<'_> {
 
     /// The request's variant, if it is another one than that of a recent unshareable response.
     fn other_variant(&self) -> Option<Selecting> {
-        let now = self.cache.clock.now_ms();
+        let now = || self.cache.clock.now_ms();
         let selecting = self.cache.fills.selecting(&self.ask.key.key, &self.forwarded().headers, now)?;
         if self.is_unshareable() { None } else { Some(selecting) }
     }

@@ -24,7 +24,7 @@ impl Cache {
             _ if let Some(reason) = query.ask.bypass => Step::Pass(reason, None),
             Want::Response(visitor) => {
                 let has_shortcuts = visitor.has_shortcuts;
-                query.exchange().settle_writes().await;
+                query.exchange().settle_writes(query.arrived_ms).await;
                 if has_shortcuts {
                     match query.take_shortcuts(gate).await {
                         ControlFlow::Break(found) => return Got::Found(found),

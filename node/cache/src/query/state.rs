@@ -170,7 +170,7 @@ impl<'a> Query<'a> {
         self.cache.fills.is_unshareable(
             &self.ask.key.key,
             || &self.forwarded().headers,
-            self.cache.clock.now_ms(),
+            || self.cache.clock.now_ms(),
         )
     }
 
