@@ -275,8 +275,10 @@ pub(super) fn evaluate(
         |lines| freshness::chosen(status, fetched.path, is_visitors, lines).filter(|_| !is_particular);
     let (mut lifetime, ignores_no_cache) = chosen(&policy.ttl_override).unwrap_or_else(|| {
         let own = freshness::lifetime(status, &headers, (&directives, source), fetched.response_ms, policy);
-        let default = chosen(&policy.ttl_defaults)
-            .filter(|_| !own.source.is_of_origin() && !freshness::is_forbidden_by_pragma(&headers, source));
+        if own.source.is_of_origin() || freshness::is_forbidden_by_pragma(&headers, source) {
+            return (own, false);
+        }
+        let default = chosen(&policy.ttl_defaults);
         (default.map_or(own, |(default, _)| Lifetime { source: LifetimeSource::Default, ..default }), false)
     });
     if directives.private.is_whole()
