@@ -23,6 +23,7 @@ use super::{
 use crate::{
     blocks::joining,
     collapse::{FetchOutcome, InFlightFetch, Unstored, UpstreamStatus},
+    in_place::pin_in_place,
     reply::Reply,
     siblings,
     upstream::Upstream,
@@ -74,7 +75,7 @@ impl Fill {
         let fields = personal::fields_of(&admitted.head, &reply.headers);
         let is_unconfirmed_of_origin = admitted.head.rules.no_cache && !reply.is_of_cache();
         reply.verify_digest();
-        let outcome = Box::pin(self.store(admitted, reply, upstream, inflight)).await;
+        let outcome = pin_in_place(|| self.store(admitted, reply, upstream, inflight)).await;
         if is_unconfirmed_of_origin && let Some(object) = outcome.object() {
             self.note_unconfirmed(object, stored.is_none());
         }

@@ -26,6 +26,7 @@ use super::{
 use crate::{
     blocks::joining,
     collapse::{FetchOutcome, InFlightFetch, Part, Unstored},
+    in_place::pin_in_place,
     reply::Reply,
     state::Cache,
     upstream::{Upstream, UpstreamRequest},
@@ -80,7 +81,7 @@ impl Fill {
     pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<FillResult>) {
         let cache = Arc::clone(&self.cache);
         let mut guard = FetchGuard::of(&self, inflight);
-        cache.background.spawn(cache.turns.after_hits(Box::pin(async move {
+        cache.background.spawn(cache.turns.after_hits(pin_in_place(|| async move {
             let filled = self.run(&guard.inflight).await;
             match &filled {
                 FillResult::Shared(outcome, _) => guard.complete(outcome.clone()),

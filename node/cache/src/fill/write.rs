@@ -18,6 +18,7 @@ use crate::{
     },
     collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
     exchange::Exchange,
+    in_place::pin_in_place,
     reply::{Reply, ReplyBody},
     upstream::Upstream,
 };
@@ -129,7 +130,8 @@ impl Fill {
     fn pump_all(&self, object: &Object, writer: BodyWriter, body: ReplyBody, total: Option<u64>) {
         let cache = Arc::clone(&self.cache);
         // A body that came with its head needs no task, and leaves with the client's head.
-        let mut rest = Box::pin(pump(cache, object.body.id(), body, writer, self.upstream.request_id()));
+        let mut rest =
+            pin_in_place(|| pump(cache, object.body.id(), body, writer, self.upstream.request_id()));
         if total.is_none() || rest.as_mut().now_or_never().is_none() {
             self.cache.background.spawn(rest);
         }

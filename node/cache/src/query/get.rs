@@ -11,6 +11,7 @@ use crate::{
     ask::{Ask, Want},
     gate::{Departure, Gate},
     got::Got,
+    in_place::pin_in_place,
     state::Cache,
 };
 
@@ -42,7 +43,7 @@ impl Cache {
         let is_miss = step.departure().is_some_and(|departure| departure != Departure::Revalidation);
         let yields = is_miss && matches!(query.ask.want, Want::Response(_));
         // The future of the loop is several times as large as those of the shortcuts.
-        let rest = Box::pin(query.run(step, gate));
+        let rest = pin_in_place(|| query.run(step, gate));
         if yields { self.turns.after_hits(rest).await } else { rest.await }
     }
 }
@@ -62,7 +63,7 @@ impl Query<'_> {
                 gate.note_fetch(self.ask);
             }
             step = match step {
-                Step::Lookup => Box::pin(self.lookup()).await,
+                Step::Lookup => pin_in_place(|| self.lookup()).await,
                 Step::Evaluate(object) | Step::EvaluateAgain(object) => {
                     self.evaluate(object, !gate.is_closed(Departure::Revalidation))
                 }
@@ -71,19 +72,21 @@ impl Query<'_> {
                     self.missing(FetchReason::UriMiss)
                 }
                 Step::Fetch(stored, reason) => {
-                    let next = Box::pin(self.fetch(stored, reason)).await;
+                    let next = pin_in_place(|| self.fetch(stored, reason)).await;
                     self.unless_overtaken(next)
                 }
-                Step::FetchAlone(stored, reason) => Box::pin(self.fetch_alone(stored, reason)).await,
+                Step::FetchAlone(stored, reason) => pin_in_place(|| self.fetch_alone(stored, reason)).await,
                 Step::AsSent(reason, cause) => Box::pin(self.pass_as_sent(reason, cause)).await,
-                Step::Pass(reason, stored) => Box::pin(self.pass(reason, stored, gate)).await,
+                Step::Pass(reason, stored) => pin_in_place(|| self.pass(reason, stored, gate)).await,
                 Step::Complete(object, result) => Box::pin(self.complete(object, result)).await,
                 Step::Await(object, result, last) => Box::pin(self.await_byte(object, result, last)).await,
-                Step::Deliver(object, result) => match Box::pin(self.respond(object, result, gate)).await {
-                    Ok(selection) => return Got::Stored(selection),
-                    Err(_) if self.ask.is_stored_only() => not_stored(),
-                    Err(damaged) => Box::pin(self.drop_damaged(&damaged)).await,
-                },
+                Step::Deliver(object, result) => {
+                    match pin_in_place(|| self.respond(object, result, gate)).await {
+                        Ok(selection) => return Got::Stored(selection),
+                        Err(_) if self.ask.is_stored_only() => not_stored(),
+                        Err(damaged) => Box::pin(self.drop_damaged(&damaged)).await,
+                    }
+                }
                 Step::Unstored(reply, result) => return Got::Unstored(reply, result),
                 Step::Failed(answer) => return Got::Failed(answer),
             }

@@ -287,15 +287,19 @@ impl Received {
     /// The request wants nothing of the cache yet.
     #[inline(always)]
     fn into_visit(self, site: Site<'_>, routed: Routed<'_>) -> Box<Visit> {
-        let Self { request, requester, decision, sender, .. } = self;
-        Box::new(Visit {
-            pipeline: Arc::clone(site.pipeline),
-            service: Arc::clone(site.service),
-            ask: Ask::new(routed, request, requester, Want::Nothing),
-            decision,
-            sender,
-            navigation: None,
-        })
+        // With the allocation first, the large parts move straight into it.
+        let place = Box::new_uninit();
+        Box::write(
+            place,
+            Visit {
+                pipeline: Arc::clone(site.pipeline),
+                service: Arc::clone(site.service),
+                ask: Ask::new(routed, self.request, self.requester, Want::Nothing),
+                decision: self.decision,
+                sender: self.sender,
+                navigation: None,
+            },
+        )
     }
 
     /// Gives the request to the function with this index, which sees the service without the overrides of its rules.
