@@ -1,4 +1,6 @@
-//! Decodes response heads and bodies (RFC 9112) with `httparse`. Pure.
+//! Decodes response heads and bodies (RFC 9112). Pure.
+//!
+//! A head in the usual spelling is read as a request's is. `httparse` reads all others, and decides what is refused.
 
 use std::mem::MaybeUninit;
 
@@ -16,6 +18,9 @@ use crate::{
 
 /// The limit for a chunk's size with its extensions.
 const SIZE_LINE_BYTES_MAX: usize = 4 << 10;
+/// Room for the fields that a node adds to a response.
+const ADDED_LINES: usize = 8;
+const ADDED_BYTES: usize = 384;
 
 #[derive(Default)]
 pub(super) struct HeadDecoder {
@@ -35,34 +40,81 @@ impl HeadDecoder {
         if input.is_empty() || (seen > 0 && !input[seen..].contains(&b'\n')) {
             return incomplete(input, bytes_max);
         }
-        let (mut lines, mut parsed) =
-            ([const { MaybeUninit::uninit() }; FIELDS_MAX], httparse::Response::new(&mut []));
-        let mut config = ParserConfig::default();
-        // RFC 9112 sections 4, 5.1 and 5.2 let a proxy read these.
-        config
-            .allow_multiple_spaces_in_response_status_delimiters(true)
-            .allow_spaces_after_header_name_in_responses(true)
-            .allow_obsolete_multiline_headers_in_responses(true);
-        let length = match config
-            .parse_response_with_uninit_headers(&mut parsed, input, &mut lines)
-            .map_err(refusal)?
-        {
-            Status::Complete(length) if length > bytes_max => return Err(BadResponse::HeadTooLarge),
-            Status::Complete(length) => length,
-            Status::Partial => return incomplete(input, bytes_max),
-        };
-        let head = Head {
-            status: parsed
-                .code
-                .and_then(|code| StatusCode::from_u16(code).ok())
-                .ok_or(BadResponse::Malformed)?,
-            version: if parsed.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 },
-            headers: to_list(&input[..length], parsed.headers)?,
-        };
+        let mut parsed = if seen == 0 { usual_head(&input[..input.len().min(bytes_max)]) } else { None };
+        if parsed.is_none() {
+            parsed = any_head(input, bytes_max)?;
+        }
+        let Some((head, length)) = parsed else { return Ok(None) };
         input.advance(length);
         self.seen = 0;
         Ok(Some(head))
     }
+}
+
+/// A whole head and its length, if it is of HTTP/1.1 and each field is spelled `name ": " value CRLF`.
+fn usual_head(input: &[u8]) -> Option<(Head, usize)> {
+    let (code, rest) = input.strip_prefix(b"HTTP/1.1 ")?.split_at_checked(3)?;
+    let status = StatusCode::from_bytes(code).ok()?;
+    let rest = rest.strip_prefix(b" ")?;
+    let reason_bytes = rest.iter().position(u8::is_ascii_control)?;
+    let rest = rest[reason_bytes..].strip_prefix(b"\r\n")?;
+    let (lines, rest) = rest.split_at(empty_line_start(rest)?);
+    let body = rest.strip_prefix(b"\r\n")?;
+
+    let headers = FieldList::parse(lines).ok()?;
+    if headers.len() > FIELDS_MAX {
+        return None;
+    }
+    // A parsed list keeps the whitespace around its values, and would pass it on to clients.
+    let mut start = 0;
+    for (name, value) in headers.iter() {
+        let space = start + name.len() + 1;
+        let end = space + 1 + value.len();
+        if lines.get(space) != Some(&b' ') || lines.get(end) != Some(&b'\r') {
+            return None;
+        }
+        start = end + 2;
+    }
+    let headers = headers.with_room(ADDED_LINES, ADDED_BYTES);
+    Some((Head { status, version: Version::HTTP_11, headers }, input.len() - body.len()))
+}
+
+/// The position of the first CR that follows an LF.
+fn empty_line_start(text: &[u8]) -> Option<usize> {
+    let blocks = text.as_chunks::<16>().0.iter();
+    let shifted = text.get(1..)?.as_chunks::<16>().0;
+    // Without a branch for each byte, the compiler compares a whole block at once.
+    let before = blocks.zip(shifted).take_while(|(block, next)| {
+        let pairs = block.iter().zip(*next);
+        !pairs.fold(false, |found, (a, b)| found | (((a ^ b'\n') | (b ^ b'\r')) == 0))
+    });
+    let start = 16 * before.count();
+    Some(start + text[start..].windows(2).position(|pair| pair == b"\n\r")? + 1)
+}
+
+/// A head in any spelling and its length, once it is complete. Its large table stays out of the caller's stack frame.
+#[inline(never)]
+fn any_head(input: &[u8], bytes_max: usize) -> Result<Option<(Head, usize)>, BadResponse> {
+    let (mut lines, mut parsed) =
+        ([const { MaybeUninit::uninit() }; FIELDS_MAX], httparse::Response::new(&mut []));
+    let mut config = ParserConfig::default();
+    // RFC 9112 sections 4, 5.1 and 5.2 let a proxy read these.
+    config
+        .allow_multiple_spaces_in_response_status_delimiters(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true);
+    let length =
+        match config.parse_response_with_uninit_headers(&mut parsed, input, &mut lines).map_err(refusal)? {
+            Status::Complete(length) if length > bytes_max => return Err(BadResponse::HeadTooLarge),
+            Status::Complete(length) => length,
+            Status::Partial => return incomplete(input, bytes_max),
+        };
+    let head = Head {
+        status: parsed.code.and_then(|code| StatusCode::from_u16(code).ok()).ok_or(BadResponse::Malformed)?,
+        version: if parsed.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 },
+        headers: to_list(&input[..length], parsed.headers)?,
+    };
+    Ok(Some((head, length)))
 }
 
 pub(crate) struct BodyDecoder {
@@ -174,7 +226,7 @@ fn chunk_size(input: &mut Bytes) -> Result<Option<u64>, BadResponse> {
 
 /// Lists the `lines` of `text`, with room for the fields that a node adds.
 fn to_list(text: &[u8], lines: &[Header<'_>]) -> Result<FieldList, BadResponse> {
-    let mut headers = FieldList::with_capacity(lines.len() + 8, text.len() + 384);
+    let mut headers = FieldList::with_capacity(lines.len() + ADDED_LINES, text.len() + ADDED_BYTES);
     for Header { name, value } in lines {
         let after_name = || text.get(text.element_offset(name.as_bytes().first()?)? + name.len());
         let is = |known| name.eq_ignore_ascii_case(known);
@@ -265,6 +317,34 @@ mod tests {
             let text = format!("HTTP/1.1 200 OK\r\n\r\n{chunks}");
             assert_eq!(read(text.as_bytes(), 1), Err(BadResponse::Malformed), "{chunks:?}");
         }
+    }
+
+    #[test]
+    fn a_usual_head_is_what_httparse_reads() {
+        let written = |(head, length): (Head, usize)| {
+            let mut lines = bytes::BytesMut::new();
+            head.headers.write_http1(&mut lines);
+            (head.status, head.version, head.headers.to_map(), lines, length)
+        };
+        let mut usual = 0;
+        let text =
+            b"HTTP/1.1 200 OK\r\nContent-Length: 20\r\nE: \r\nA-b: c d\r\n\r\nthe body: of it\r\n\r\n.";
+        for at in 0..text.len() {
+            for byte in 0..=u8::MAX {
+                for removed in 0..3 {
+                    let rest = text.get(at + removed..).unwrap_or_default();
+                    let changed = [&text[..at], &[byte][..], rest].concat();
+                    let Some(head) = usual_head(&changed) else { continue };
+                    assert_eq!(
+                        Some(written(head)),
+                        any_head(&changed, 200).unwrap().map(written),
+                        "{changed:?}"
+                    );
+                    usual += 1;
+                }
+            }
+        }
+        assert!(usual > 10_000, "{usual}");
     }
 
     proptest! {
