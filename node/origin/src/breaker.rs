@@ -1,5 +1,5 @@
 //! One origin's circuit breaker. After consecutive failures it rejects requests for a while, then admits one probe.
-//! Pure: `now` is an argument.
+//! [`Breaker`] is pure: `now` is an argument.
 //!
 //! ```text
 //!            failures in a row                 time over, one request
@@ -9,7 +9,11 @@
 //!    └──────────────────────────────────────── it succeeded ─────────────────┘
 //! ```
 
-use std::time::Duration;
+use parking_lot::Mutex;
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +127,64 @@ impl Breaker {
         if admission == Admission::Probe && self.circuit == Circuit::HalfOpen {
             self.circuit = Circuit::Open { until: now };
         }
+    }
+}
+
+/// The breaker as all threads use it. While its origin works, a request takes no lock and reads no clock for it.
+pub(super) struct SharedBreaker {
+    breaker: Mutex<Breaker>,
+    /// It is written only under the lock.
+    has_failures: AtomicBool,
+}
+
+impl SharedBreaker {
+    pub(super) fn new(failures_max: u32, open_for: Duration) -> Self {
+        Self {
+            breaker: Mutex::new(Breaker::new(failures_max, open_for)),
+            has_failures: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn circuit(&self) -> Circuit {
+        self.breaker.lock().circuit()
+    }
+
+    pub(super) fn would_admit(&self) -> bool {
+        !self.has_failures.load(Relaxed) || self.breaker.lock().would_admit(Instant::now())
+    }
+
+    pub(super) fn admit(&self) -> Admission {
+        if !self.has_failures.load(Relaxed) {
+            return Admission::Pass;
+        }
+        self.change(|breaker| breaker.admit(Instant::now()))
+    }
+
+    pub(super) fn succeeded(&self, admission: Admission) {
+        if self.has_failures.load(Relaxed) {
+            self.change(|breaker| breaker.succeeded(admission));
+        }
+    }
+
+    pub(super) fn began(&self, admission: Admission) {
+        if self.has_failures.load(Relaxed) {
+            self.change(|breaker| breaker.began(admission));
+        }
+    }
+
+    pub(super) fn failed(&self, admission: Admission) {
+        self.change(|breaker| breaker.failed(admission, Instant::now()));
+    }
+
+    pub(super) fn abandoned(&self, admission: Admission) {
+        self.change(|breaker| breaker.abandoned(admission, Instant::now()));
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Breaker) -> T) -> T {
+        let mut breaker = self.breaker.lock();
+        let result = change(&mut breaker);
+        self.has_failures.store(breaker.circuit != Circuit::Closed { failures: 0 }, Relaxed);
+        result
     }
 }
 

@@ -1,6 +1,8 @@
 //! A pool's retry budget. Requests earn retries, so retries stay a fixed share of the load and cannot double it on a
 //! failing origin.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 /// The cost of one retry. A request earns `percent` of it.
 const RETRY_COST: u64 = 100;
 /// The bucket's capacity, which lets a pool with little traffic retry.
@@ -9,7 +11,7 @@ const RETRIES_MAX: u64 = 10;
 /// A token bucket filled by requests.
 #[derive(Debug)]
 pub(super) struct Budget {
-    tokens: u64,
+    tokens: AtomicU64,
     percent: u64,
 }
 
@@ -17,22 +19,24 @@ impl Budget {
     /// A full bucket, refilled by `percent` of a retry with each request. Zero: never retry.
     pub(super) fn new(percent: u32) -> Self {
         let tokens = if percent == 0 { 0 } else { RETRIES_MAX * RETRY_COST };
-        Self { tokens, percent: u64::from(percent) }
+        Self { tokens: AtomicU64::new(tokens), percent: u64::from(percent) }
     }
 
-    pub(super) fn earn(&mut self) {
-        self.tokens = (self.tokens + self.percent).min(RETRIES_MAX * RETRY_COST);
+    pub(super) fn earn(&self) {
+        // The bucket is usually full, and then threads only read it.
+        let _ = self.tokens.fetch_update(Relaxed, Relaxed, |tokens| {
+            let more = (tokens + self.percent).min(RETRIES_MAX * RETRY_COST);
+            (more > tokens).then_some(more)
+        });
     }
 
     pub(super) fn has_retry(&self) -> bool {
-        self.tokens >= RETRY_COST
+        self.tokens.load(Relaxed) >= RETRY_COST
     }
 
     /// Takes one retry, if there is one.
-    pub(super) fn spend(&mut self) -> bool {
-        let left = self.tokens.checked_sub(RETRY_COST);
-        self.tokens = left.unwrap_or(self.tokens);
-        left.is_some()
+    pub(super) fn spend(&self) -> bool {
+        self.tokens.fetch_update(Relaxed, Relaxed, |tokens| tokens.checked_sub(RETRY_COST)).is_ok()
     }
 }
 
@@ -42,7 +46,7 @@ mod tests {
 
     #[test]
     fn retries_are_a_share_of_the_requests() {
-        let mut budget = Budget::new(20);
+        let budget = Budget::new(20);
         while budget.spend() {}
         let retried = (0..1000)
             .filter(|_| {
@@ -55,14 +59,14 @@ mod tests {
 
     #[test]
     fn the_saved_retry_budget_is_bounded() {
-        let mut budget = Budget::new(100);
+        let budget = Budget::new(100);
         (0..1000).for_each(|_| budget.earn());
         assert_eq!((0..1000).filter(|_| budget.spend()).count() as u64, RETRIES_MAX);
     }
 
     #[test]
     fn zero_percent_never_retries() {
-        let mut budget = Budget::new(0);
+        let budget = Budget::new(0);
         budget.earn();
         assert!(!budget.spend());
     }

@@ -2,7 +2,13 @@
 
 use super::error::FetchError;
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -11,7 +17,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The last failure, until a request is answered.
 #[derive(Default)]
-pub(super) struct LastError(Mutex<State>);
+pub(super) struct LastError {
+    state: Mutex<State>,
+    /// It spares most responses the lock, and is written only under it.
+    has_cause: AtomicBool,
+}
 
 #[derive(Default)]
 struct State {
@@ -26,21 +36,26 @@ impl LastError {
             return;
         }
         let cause = error.cause();
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.logged_at.is_none_or(|logged_at| now - logged_at >= LOG_INTERVAL) {
             state.logged_at = Some(now);
             warn!(origin = %error.origin, cause, "a request to an origin failed");
         }
         state.cause = Some(cause.into());
+        self.has_cause.store(true, Relaxed);
     }
 
     /// Clears the error after a response.
     pub(super) fn over(&self) {
-        self.0.lock().cause = None;
+        if self.has_cause.load(Relaxed) {
+            let mut state = self.state.lock();
+            state.cause = None;
+            self.has_cause.store(false, Relaxed);
+        }
     }
 
     /// The cause of the last failure, if nothing was answered since.
     pub(super) fn cause(&self) -> Option<Arc<str>> {
-        self.0.lock().cause.clone()
+        self.state.lock().cause.clone()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     Interim, RequestBody,
-    breaker::{Admission, Breaker},
+    breaker::{Admission, SharedBreaker},
     budget::Budget,
     connections::{BRIEF_IDLE, Connections},
     error::{BadResponse, FetchError, FetchErrorKind},
@@ -50,7 +50,7 @@ pub(super) struct Member {
     pub(super) weight: u32,
     pub(super) queue: FairQueue,
     pub(super) downloads: Downloads,
-    pub(super) breaker: Mutex<Breaker>,
+    pub(super) breaker: SharedBreaker,
     pub(super) health_state: Mutex<HealthState>,
     pub(super) last_error: LastError,
     pub(super) connections: Connections,
@@ -69,7 +69,7 @@ pub(super) struct Attempt<'a> {
     pub(super) body: Option<RequestBody>,
     pub(super) client: IpAddr,
     pub(super) interim: Option<mpsc::Sender<Interim>>,
-    pub(super) budget: &'a Mutex<Budget>,
+    pub(super) budget: &'a Budget,
     /// Whether another origin could take over from the one that is asked.
     pub(super) has_alternative: bool,
 }
@@ -144,7 +144,7 @@ impl ActiveRequest {
     /// Records that the response has come whole.
     pub(super) fn completed(&self) {
         if self.awaits_end {
-            self.member.breaker.lock().succeeded(Admission::Pass);
+            self.member.breaker.succeeded(Admission::Pass);
         }
     }
 
@@ -168,7 +168,7 @@ impl ActiveRequest {
         let may_be_connector =
             error.kind == FetchErrorKind::Reset && self.member.connections.place.is_connector();
         if error.kind.is_failing_origin() && !may_be_connector {
-            self.member.breaker.lock().failed(self.admission, Instant::now());
+            self.member.breaker.failed(self.admission);
             self.reported = true;
         }
     }
@@ -182,10 +182,10 @@ impl ActiveRequest {
     fn answered(&mut self, after: Duration, verdict: Verdict) {
         self.member.counters.answered(after);
         self.member.last_error.over();
-        let mut breaker = self.member.breaker.lock();
+        let breaker = &self.member.breaker;
         match verdict {
             Verdict::Good => breaker.succeeded(self.admission),
-            Verdict::Bad => breaker.failed(self.admission, Instant::now()),
+            Verdict::Bad => breaker.failed(self.admission),
             Verdict::Open => breaker.began(self.admission),
         }
         self.awaits_end = matches!(verdict, Verdict::Open);
@@ -196,7 +196,7 @@ impl ActiveRequest {
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
         if !self.reported && self.admission == Admission::Probe {
-            self.member.breaker.lock().abandoned(self.admission, Instant::now());
+            self.member.breaker.abandoned(self.admission);
         }
     }
 }
@@ -262,10 +262,11 @@ impl Member {
                     return Err(Failed { error, reach: SendState::Unsent });
                 }
             };
-            let started = Instant::now();
             let lost = match self.ask(&mut connection, &outgoing, attempt).await {
-                Ok(Answered { head, .. }) if upgrades && head.status == StatusCode::SWITCHING_PROTOCOLS => {
-                    visit.answered(started.elapsed(), Verdict::Good);
+                Ok(Answered { head, progress, .. })
+                    if upgrades && head.status == StatusCode::SWITCHING_PROTOCOLS =>
+                {
+                    visit.answered(progress.began().elapsed(), Verdict::Good);
                     return self.switch(head, connection, visit);
                 }
                 Ok(answered) => {
@@ -275,7 +276,7 @@ impl Member {
                         status if is_unavailable(status) => Verdict::Bad,
                         _ => Verdict::Open,
                     };
-                    visit.answered(started.elapsed(), verdict);
+                    visit.answered(answered.progress.began().elapsed(), verdict);
                     return self.accept(answered, &outgoing, connection, visit);
                 }
                 Err(lost) => lost,
@@ -286,8 +287,8 @@ impl Member {
             let again = match lost.reach {
                 SendState::Unsent => unsent < UNSENT_MAX,
                 // An origin restart hits more requests at once than the budget covers.
-                SendState::Dropped => after.is_none() && (is_reused || attempt.budget.lock().spend()),
-                SendState::Refused => after.is_none() && attempt.budget.lock().spend(),
+                SendState::Dropped => after.is_none() && (is_reused || attempt.budget.spend()),
+                SendState::Refused => after.is_none() && attempt.budget.spend(),
                 SendState::Unanswered => {
                     let may_be_stale = is_reused || self.connections.place.is_connector();
                     after.is_none() && may_be_stale && attempt.outgoing.is_safe_and_bodyless()
@@ -322,7 +323,7 @@ impl Member {
 
     async fn enter(self: &Arc<Self>, client: IpAddr) -> Result<ActiveRequest, FetchErrorKind> {
         let place = self.queue.enter(client).await?;
-        match self.breaker.lock().admit(Instant::now()) {
+        match self.breaker.admit() {
             Admission::Refused => Err(FetchErrorKind::CircuitOpen),
             admission => Ok(ActiveRequest {
                 member: self.clone(),

@@ -2,7 +2,7 @@
 
 use super::{
     access::Access,
-    breaker::{Breaker, Circuit},
+    breaker::{Circuit, SharedBreaker},
     budget::Budget,
     connections::Connections,
     error::{FetchError, FetchErrorKind, PoolError},
@@ -59,7 +59,7 @@ pub struct Pool(Arc<Inner>);
 struct Inner {
     members: Vec<Arc<Member>>,
     is_remote: bool,
-    budget: Mutex<Budget>,
+    budget: Budget,
     host_header: Option<Authority>,
     health: Option<HealthSettings>,
     /// A host of the service, for checks of origins that have no name.
@@ -125,7 +125,7 @@ impl Pool {
                 weight: origin.weight,
                 downloads: Downloads::new(settings.concurrency_max),
                 queue: FairQueue::new(settings.concurrency_max, settings.queue_max, settings.queue_timeout),
-                breaker: Mutex::new(Breaker::new(settings.breaker_failures, settings.breaker_open)),
+                breaker: SharedBreaker::new(settings.breaker_failures, settings.breaker_open),
                 health_state: Mutex::new(HealthState::default()),
                 last_error: LastError::default(),
                 connections: Connections::new(
@@ -144,7 +144,7 @@ impl Pool {
                 replace_location: settings.replace_location.clone(),
             }));
         }
-        let budget = Mutex::new(Budget::new(settings.retry_percent));
+        let budget = Budget::new(settings.retry_percent);
         let redirects = Redirects::of(&settings, access.reach.clone());
         let is_remote =
             !members.is_empty() && members.iter().all(|member| !member.connections.place.is_local());
@@ -200,7 +200,7 @@ impl Pool {
             budget: &inner.budget,
             has_alternative: false,
         };
-        inner.budget.lock().earn();
+        inner.budget.earn();
         let mut tried = Vec::new();
         let mut last: Option<Result<Response, Failed>> = None;
         while let Some(chosen) =
@@ -227,7 +227,7 @@ impl Pool {
         }
         // Only a failover that has not helped was a needless load.
         if tried.len() > 1 {
-            inner.budget.lock().spend();
+            inner.budget.spend();
         }
         match last {
             Some(Ok(response)) => Ok(response),
@@ -272,7 +272,7 @@ impl Pool {
                 priority: member.priority,
                 weight: member.weight,
                 healthy,
-                circuit: member.breaker.lock().circuit().as_str(),
+                circuit: member.breaker.circuit().as_str(),
                 problem: found.or_else(|| member.last_error.cause()),
                 in_flight: member.queue.inside(),
                 waiting: member.queue.waiting(),
@@ -358,8 +358,7 @@ impl Inner {
     /// Whether another origin than this one is in good order.
     fn has_alternative(&self, chosen: usize) -> bool {
         let is_well = |member: &Member| {
-            member.health_state.lock().healthy()
-                && matches!(member.breaker.lock().circuit(), Circuit::Closed { .. })
+            member.health_state.lock().healthy() && matches!(member.breaker.circuit(), Circuit::Closed { .. })
         };
         self.members.iter().enumerate().any(|(index, member)| index != chosen && is_well(member))
     }
@@ -381,9 +380,7 @@ impl Inner {
     }
 
     fn choose(&self, tried: &[usize], client: IpAddr, whereabouts: Option<&Whereabouts>) -> Option<usize> {
-        let now = Instant::now();
-        let is_usable =
-            |index: usize| !tried.contains(&index) && self.members[index].breaker.lock().would_admit(now);
+        let is_usable = |index: usize| !tried.contains(&index) && self.members[index].breaker.would_admit();
         if self.members.len() == 1 {
             return is_usable(0).then_some(0);
         }
@@ -411,7 +408,7 @@ impl Inner {
 
 /// Whether a failed request may fail over to another origin.
 fn may_go_on(last: &Result<Response, Failed>, attempt: &Attempt<'_>, tried: usize) -> bool {
-    let another_time = || attempt.budget.lock().has_retry();
+    let another_time = || attempt.budget.has_retry();
     let Err(failed) = last else { return attempt.outgoing.is_safe_and_bodyless() && another_time() };
     match failed.reach {
         SendState::Unsent => failed.error.kind != FetchErrorKind::QueueTimeout,

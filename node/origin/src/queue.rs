@@ -79,7 +79,9 @@ impl FairQueue {
     pub(super) async fn enter(&self, client: IpAddr) -> Result<Permit, FetchErrorKind> {
         let (turn, admitted) = {
             let mut state = self.state.lock();
-            if state.may_enter(client) {
+            // If all clients together are within the share of one, this one need not be looked up.
+            let has_ample_room = self.places_max - state.free < state.free.saturating_mul(SHARE);
+            if has_ample_room || state.may_enter(client) {
                 state.enter(client);
                 return Ok(Permit { state: self.state.clone(), client });
             }
