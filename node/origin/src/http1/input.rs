@@ -5,9 +5,10 @@
 
 use std::{
     io,
+    mem::MaybeUninit,
     pin::Pin,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
 
 use bytes::Bytes;
@@ -30,6 +31,14 @@ pub(super) struct Input {
 }
 
 impl Input {
+    /// Whether an idle connection has failed, ended or received anything. What it has received is discarded.
+    pub(super) fn is_disturbed(&self, io: &mut (impl AsyncRead + Unpin)) -> bool {
+        // A parting 408 fits. Unread bytes would turn the close into a reset.
+        let mut room = [MaybeUninit::uninit(); 2 << 10];
+        let mut cx = Context::from_waker(Waker::noop());
+        self.error.is_some() || Pin::new(io).poll_read(&mut cx, &mut ReadBuf::uninit(&mut room)).is_ready()
+    }
+
     /// Appends what has arrived, and returns its length; 0 is the end.
     pub(super) fn poll_read(
         &mut self,

@@ -10,7 +10,7 @@ use std::{
     future::poll_fn,
     io::{self, Cursor},
     sync::Arc,
-    task::{Context, Poll, Waker, ready},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
@@ -176,7 +176,7 @@ impl Http1 {
     pub(super) fn is_over(&mut self, now: Instant) -> bool {
         self.idles_until.is_some_and(|until| now >= until)
             || self.io.is_retired()
-            || self.poll_read(&mut Context::from_waker(Waker::noop())).is_ready()
+            || self.input.is_disturbed(&mut self.io)
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
