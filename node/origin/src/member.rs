@@ -414,13 +414,16 @@ impl Member {
         if let Incoming::Http1(body) = &mut incoming {
             body.frame(framing);
         }
-        let meter = connection.meter();
-        let place = meter.behind.get().map_or(&self.connections.place, |behind| &behind.place);
-        let names = Names::of(place, outgoing);
-        let is_redirect = matches!(head.status.as_u16(), 301..=303 | 307 | 308);
-        let destination =
-            if is_redirect { names.destination(&head.headers, outgoing.target.as_str()) } else { None };
-        names.relocate(&mut head.headers, &self.replace_location);
+        let mut destination = None;
+        if Names::may_occur_in(&head.headers) {
+            let meter = connection.meter();
+            let place = meter.behind.get().map_or(&self.connections.place, |behind| &behind.place);
+            let names = Names::of(place, outgoing);
+            if matches!(head.status.as_u16(), 301..=303 | 307 | 308) {
+                destination = names.destination(&head.headers, outgoing.target.as_str());
+            }
+            names.relocate(&mut head.headers, &self.replace_location);
+        }
         outgoing.owner.restrict(&mut head.headers);
         let idle_max = self.connections.idle_max_after(&head.headers, &outgoing.owner);
         let is_call = is_call(&connection, outgoing);

@@ -30,6 +30,11 @@ impl<'a> Names<'a> {
         }
     }
 
+    /// Whether a response has a field that can name its origin.
+    pub(super) fn may_occur_in(headers: &FieldList) -> bool {
+        headers.has("location") || headers.has("content-location") || headers.has("set-cookie")
+    }
+
     /// The operator's `pairs` go first.
     pub(super) fn relocate(&self, headers: &mut FieldList, pairs: &[LocationPair]) {
         for name in ["location", "content-location"] {

@@ -62,7 +62,7 @@ impl OriginUrl {
             return Err(refused());
         }
         let base = uri.path().trim_end_matches('/').to_owned();
-        if !base.is_empty() && target(&Method::GET, &base).is_none() {
+        if !base.is_empty() && target(&Method::GET, base.as_str()).is_none() {
             return Err(refused());
         }
         let port = authority.port_u16().unwrap_or(if tls { 443 } else { 80 });
@@ -115,7 +115,8 @@ impl Outgoing {
         request: &mut Request,
         host_header: Option<&uri::Authority>,
     ) -> Result<Self, FetchErrorKind> {
-        let target = target(&request.method, &request.path_and_query).ok_or(FetchErrorKind::BadRequest)?;
+        let target = target(&request.method, std::mem::take(&mut request.path_and_query))
+            .ok_or(FetchErrorKind::BadRequest)?;
         let authority = match host_header {
             Some(authority) => authority.as_str().to_owned(),
             None => match Authority::parse(&request.host) {
@@ -128,12 +129,12 @@ impl Outgoing {
         }
         let mut headers = std::mem::take(&mut request.headers);
         // The fields of the connection and of the framing are set here.
-        headers.retain(|name| {
-            !matches!(
-                name,
-                b"host" | b"content-length" | b"transfer-encoding" | b"connection" | b"upgrade" | b"expect"
-            )
-        });
+        headers.remove("host");
+        headers.remove("content-length");
+        headers.remove("transfer-encoding");
+        headers.remove("connection");
+        headers.remove("upgrade");
+        headers.remove("expect");
         // A short body is read before the origin is contacted.
         let expects_continue =
             request.expects_continue && request.body_bytes.is_none_or(|bytes| bytes > AHEAD_BYTES_MAX);
@@ -240,12 +241,16 @@ fn write_valid(fields: &FieldList, output: &mut BytesMut) {
 }
 
 /// Parses the target; `None` if it cannot be sent byte for byte.
-fn target(method: &Method, path_and_query: &str) -> Option<PathAndQuery> {
+fn target(method: &Method, path_and_query: impl Into<String>) -> Option<PathAndQuery> {
+    let path_and_query: String = path_and_query.into();
     let form_is_known =
         path_and_query.starts_with('/') || (path_and_query == "*" && method == Method::OPTIONS);
-    let visible = path_and_query.bytes().all(|b| b.is_ascii_graphic());
-    let parsed: PathAndQuery = path_and_query.parse().ok().filter(|_| form_is_known && visible)?;
-    (parsed.as_str() == path_and_query).then_some(parsed)
+    let length = path_and_query.len();
+    if !form_is_known || !path_and_query.is_ascii() {
+        return None;
+    }
+    // The parser refuses spaces and control characters, but only cuts off a fragment.
+    PathAndQuery::try_from(path_and_query).ok().filter(|parsed| parsed.as_str().len() == length)
 }
 
 #[cfg(test)]
@@ -275,6 +280,11 @@ mod tests {
             "/?\"q",
         ] {
             assert!(target(&Method::GET, other).is_none(), "{other:?}");
+        }
+        for invisible in ('\0'..='\u{ff}').filter(|character| !character.is_ascii_graphic()) {
+            for start in ["/", "/?", "/#"] {
+                assert!(target(&Method::GET, format!("{start}{invisible}")).is_none(), "{invisible:?}");
+            }
         }
         assert!(target(&Method::OPTIONS, "*").is_some());
     }
