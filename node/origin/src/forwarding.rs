@@ -37,8 +37,15 @@ pub const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-metho
 
 /// Keeps the target's spelling, which a signature may cover, except for characters that are illegal in a request line.
 pub fn spelled(target: &str) -> String {
-    let goes_out = target.parse::<PathAndQuery>().is_ok_and(|parsed| parsed.as_str() == target);
-    if goes_out { target.to_owned() } else { key::encode(target).into_owned() }
+    into_spelled(target.to_owned())
+}
+
+/// [`spelled`] for an owned target, which it seldom has to copy.
+pub fn into_spelled(target: String) -> String {
+    let encoded = key::encode(&target);
+    let goes_out =
+        *encoded == *target || target.parse::<PathAndQuery>().is_ok_and(|parsed| parsed.as_str() == target);
+    if goes_out { target } else { encoded.into_owned() }
 }
 
 /// Whether an application would read `name` as `known`. CGI, WSGI, Rack and PHP treat `-` and `_` alike.

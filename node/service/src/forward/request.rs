@@ -4,7 +4,7 @@ use std::{collections::HashSet, net::IpAddr};
 
 use http::{HeaderName, HeaderValue, Method};
 use starling_origin::{
-    forwarding::{METHOD_OVERRIDES, is_untrusted, reads_as, spelled},
+    forwarding::{METHOD_OVERRIDES, into_spelled, is_untrusted, reads_as, spelled},
     parsed::Request,
 };
 use starling_proto::{
@@ -62,11 +62,12 @@ pub struct Forward {
 impl Forward {
     /// The client's request, as it goes to the origin of `service`.
     pub fn of(marks: &Marks, service: &Service, request: &RoutedRequest, is_bypassed: bool) -> Self {
+        let host = key::normalise_host(&request.authority);
         Self {
             method: request.method.clone(),
             path_and_query: spelled(request.origin_target()),
-            host: key::normalise_host(&request.authority),
-            headers: origin_fields(marks, service, request, is_bypassed),
+            headers: origin_fields(marks, service, request, &host, is_bypassed),
+            host,
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
             is_for_bucket: is_for_bucket(service, request),
@@ -75,11 +76,12 @@ impl Forward {
 
     /// An unconditional GET for exactly the keyed target, so that the response may be stored.
     pub fn storable(marks: &Marks, service: &Service, request: &RoutedRequest, is_bypassed: bool) -> Self {
+        let host = key::normalise_host(&request.authority);
         Self {
             method: Method::GET,
-            path_and_query: spelled(&request.storable_target(service)),
-            host: key::normalise_host(&request.authority),
-            headers: storable_fields(marks, service, request, is_bypassed),
+            path_and_query: into_spelled(request.storable_target(service)),
+            headers: unconditional(origin_fields(marks, service, request, &host, is_bypassed)),
+            host,
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
             is_for_bucket: is_for_bucket(service, request),
@@ -112,7 +114,13 @@ fn is_for_bucket(service: &Service, request: &RoutedRequest) -> bool {
     service.settings.pool.origins.is_empty() && request.notes.renderer.is_none()
 }
 
-fn origin_fields(marks: &Marks, service: &Service, request: &RoutedRequest, is_bypassed: bool) -> FieldList {
+fn origin_fields(
+    marks: &Marks,
+    service: &Service,
+    request: &RoutedRequest,
+    host: &str,
+    is_bypassed: bool,
+) -> FieldList {
     let policy = &service.settings.policy;
     let is_safe = request.method.is_safe();
     let is_dropped = |name: &[u8]| match name {
@@ -121,7 +129,7 @@ fn origin_fields(marks: &Marks, service: &Service, request: &RoutedRequest, is_b
         _ if name == starling_base::handler::login::FIELD.as_bytes() => !is_bypassed,
         // The client's cache directives are forwarded only if they are honoured here.
         b"cache-control" | b"pragma" => !is_bypassed && !policy.honour_request_directives,
-        _ if name.contains(&b'_') => is_look_alike(name, service, is_safe),
+        _ if has_underscore(name) => is_look_alike(name, service, is_safe),
         _ => is_untrusted(name) || (is_safe && METHOD_OVERRIDES.iter().any(|known| known.as_bytes() == name)),
     };
     let mut fields = request.fields.with_room(8, 320);
@@ -133,7 +141,7 @@ fn origin_fields(marks: &Marks, service: &Service, request: &RoutedRequest, is_b
     let mut address = Vec::with_capacity(40);
     starling_base::access_log::write_ip(request.peer.ip(), &mut address);
     fields.add("x-forwarded-for", address);
-    fields.add("x-forwarded-host", key::normalise_host(&request.authority));
+    fields.add("x-forwarded-host", host);
     fields.add("x-forwarded-proto", request.scheme.as_str());
     marks.add_to(request.version, &mut fields);
     match (policy.read_surrogate_control, service.settings.offers_esi()) {
@@ -164,11 +172,24 @@ pub fn storable_fields(
     request: &RoutedRequest,
     is_bypassed: bool,
 ) -> FieldList {
-    let mut fields = origin_fields(marks, service, request, is_bypassed);
-    for name in CONDITIONS.into_iter().chain(["content-length"]) {
+    let host = key::normalise_host(&request.authority);
+    unconditional(origin_fields(marks, service, request, &host, is_bypassed))
+}
+
+/// The fields without conditions, a range or the length of a body.
+fn unconditional(mut fields: FieldList) -> FieldList {
+    for name in CONDITIONS {
         fields.remove(name);
     }
+    fields.remove("content-length");
     fields
+}
+
+/// Searches eight bytes at a time, which `contains` does only in slices that are longer than most names.
+fn has_underscore(name: &[u8]) -> bool {
+    let Some(last) = name.last_chunk::<8>() else { return name.contains(&b'_') };
+    let is_in = |word: &[u8; 8]| word.iter().fold(false, |found, byte| found | (*byte == b'_'));
+    is_in(last) || name.as_chunks::<8>().0.iter().any(is_in)
 }
 
 /// The request's `Referer` without the signature of the page that it names, if it has one.
@@ -205,4 +226,19 @@ pub fn may_repeat_unkeyed(request: &RoutedRequest, location: &[u8]) -> bool {
     }
     let keyed: HashSet<_> = parameters(&request.target).map(name_of).collect();
     parameters(fetched).any(|parameter| !keyed.contains(&name_of(parameter)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_underscore;
+
+    #[test]
+    fn an_underscore_is_found_anywhere_in_a_name() {
+        for length in 0..40 {
+            for place in 0..=length {
+                let name = Vec::from_iter((0..length).map(|at| if at == place { b'_' } else { b'-' }));
+                assert_eq!(has_underscore(&name), place < length, "{name:?}");
+            }
+        }
+    }
 }
