@@ -24,6 +24,16 @@ const VNODES_MIN: u32 = 8;
 /// Weights are clamped, so that a node cannot claim the whole ring.
 const WEIGHTS: RangeInclusive<u16> = 1..=1000;
 
+/// Where a key stands on the circle, which is the same in all rings.
+#[derive(Clone, Copy)]
+pub(super) struct Position(u64);
+
+impl Position {
+    pub(super) fn of(key: &Key) -> Self {
+        Self(RingHash.hash_one(KeyPoint(key)))
+    }
+}
+
 /// A consistent-hash ring, weighted, the same on every node and platform. Its lookups take well under a
 /// microsecond; building it sorts all points and is done when the PoP changes.
 #[derive(Clone, Default)]
@@ -90,8 +100,12 @@ impl Ring {
 
     /// All nodes in the order in which they come up for a key, each once.
     pub fn successors(&self, key: &Key) -> Successors<'_> {
-        let hash = RingHash.hash_one(KeyPoint(key));
-        Successors { ring: self, next: self.hashes.partition_point(|point| *point < hash), seen: Vec::new() }
+        self.successors_from(Position::of(key))
+    }
+
+    pub(super) fn successors_from(&self, position: Position) -> Successors<'_> {
+        let next = self.hashes.partition_point(|point| *point < position.0);
+        Successors { ring: self, next, unseen: self.nodes.len(), seen: NodeSet::default() }
     }
 
     fn index(&self, node: NodeId) -> Option<usize> {
@@ -119,8 +133,31 @@ impl fmt::Debug for Ring {
 pub struct Successors<'a> {
     ring: &'a Ring,
     next: usize,
-    /// Nodes already yielded. There are usually one to three, so a list beats a set.
-    seen: Vec<u32>,
+    unseen: usize,
+    seen: NodeSet,
+}
+
+/// A few indices into a ring's nodes. Those below 64 need no allocation.
+#[derive(Clone, Debug, Default)]
+struct NodeSet {
+    low_bits: u64,
+    high: Vec<u32>,
+}
+
+impl NodeSet {
+    /// Adds an index, and returns whether it is new.
+    fn insert(&mut self, index: u32) -> bool {
+        if let Some(bit) = 1_u64.checked_shl(index) {
+            let is_new = self.low_bits & bit == 0;
+            self.low_bits |= bit;
+            return is_new;
+        }
+        let is_new = !self.high.contains(&index);
+        if is_new {
+            self.high.push(index);
+        }
+        is_new
+    }
 }
 
 impl Iterator for Successors<'_> {
@@ -129,11 +166,11 @@ impl Iterator for Successors<'_> {
     fn next(&mut self) -> Option<NodeId> {
         // Each point is visited once, so this ends even if a node lost all its points to collisions.
         let ring = self.ring;
-        while self.seen.len() < ring.nodes.len() && self.next < 2 * ring.owners.len() {
+        while self.unseen > 0 && self.next < 2 * ring.owners.len() {
             let owner = ring.owners[self.next % ring.owners.len()];
             self.next += 1;
-            if !self.seen.contains(&owner) {
-                self.seen.push(owner);
+            if self.seen.insert(owner) {
+                self.unseen -= 1;
                 return Some(ring.nodes[owner as usize].0);
             }
         }

@@ -54,6 +54,18 @@ fn an_empty_ring_names_nobody() {
 }
 
 #[test]
+fn each_node_of_a_large_ring_comes_up_once_in_the_order_of_the_points() {
+    let ring = Ring::new(&equals(70));
+    for key in (0..8).map(key) {
+        let start = ring.hashes.partition_point(|point| *point < Position::of(&key).0);
+        let (before, after) = ring.owners.split_at(start);
+        let mut seen = std::collections::BTreeSet::new();
+        let distinct = after.iter().chain(before).filter(|owner| seen.insert(**owner));
+        assert!(ring.successors(&key).eq(distinct.map(|owner| ring.nodes[*owner as usize].0)));
+    }
+}
+
+#[test]
 fn a_lone_node_owns_all() {
     let ring = Ring::new(&[(node(1), 0)]);
     assert_eq!(ring.nodes(), [(node(1), 1)]);

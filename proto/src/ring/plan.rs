@@ -27,7 +27,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Ring, ShieldRings};
+use super::{Ring, ShieldRings, circle::Position};
 use crate::{
     Key, NodeId,
     members::{Load, Status, View},
@@ -88,26 +88,37 @@ pub fn plan(view: &View, shields: &ShieldRings, shield_region: Option<&Region>, 
     if hop >= Hop::Shield {
         return Plan { hop, candidates: vec![Candidate::Origin] };
     }
-    let owners = if hop == Hop::Client { owners(view, &key) } else { Vec::new() };
-    let previous = || previous_owner(view, &key);
-    let mut candidates: Vec<Candidate> = owners.iter().copied().map(Candidate::Owner).collect();
-    let hop = match shielding(view, shields, shield_region, &key) {
+    let position = Position::of(&key);
+    let mut candidates = Vec::with_capacity(OWNERS_ASKED + SHIELDS_ASKED + 1);
+    if hop == Hop::Client {
+        list_owners(view, position, &mut candidates);
+    }
+    let hop = match shielding(view, shields, shield_region, position) {
         Shielding::Me => {
             // This node is the shield, so asking the owner would only lead back here. But one that was the shield
             // before has objects that never came through this node.
-            let holder = match owners.first() {
-                Some(owner) => shields.is_former(owner).then_some(*owner),
-                None => previous(),
+            let holder = match candidates.first() {
+                Some(Candidate::Owner(owner)) => shields.is_former(owner).then_some(*owner),
+                _ => previous_owner(view, position),
             };
-            candidates = holder.map(Candidate::Previous).into_iter().collect();
+            candidates.clear();
+            candidates.extend(holder.map(Candidate::Previous));
             Hop::Shield
         }
         Shielding::Others(shields) => {
-            let others: Vec<NodeId> = shields.into_iter().filter(|node| !owners.contains(node)).collect();
-            let previous = previous().filter(|node| owners.is_empty() && !others.contains(node));
-            candidates.extend(previous.map(Candidate::Previous));
-            candidates.extend(others.into_iter().map(Candidate::Shield));
-            if owners.is_empty() { Hop::Owner } else { hop }
+            let is_owner = candidates.is_empty();
+            if is_owner
+                && let Some(previous) = previous_owner(view, position)
+                && !shields.contains(&Some(previous))
+            {
+                candidates.push(Candidate::Previous(previous));
+            }
+            for shield in shields.into_iter().flatten() {
+                if !candidates.contains(&Candidate::Owner(shield)) {
+                    candidates.push(Candidate::Shield(shield));
+                }
+            }
+            if is_owner { Hop::Owner } else { hop }
         }
     };
     candidates.push(Candidate::Origin);
@@ -118,15 +129,20 @@ pub fn plan(view: &View, shields: &ShieldRings, shield_region: Option<&Region>, 
 enum Shielding {
     /// This node.
     Me,
-    /// Other nodes, best first. Empty if there is no reachable shield.
-    Others(Vec<NodeId>),
+    /// Other nodes, best first, as far as any are reachable.
+    Others([Option<NodeId>; SHIELDS_ASKED]),
 }
 
 /// Tries the shields of the service's region, then this region's, then the nearest other region's.
-fn shielding(view: &View, rings: &ShieldRings, shield_region: Option<&Region>, key: &Key) -> Shielding {
+fn shielding(
+    view: &View,
+    rings: &ShieldRings,
+    shield_region: Option<&Region>,
+    position: Position,
+) -> Shielding {
     let mine = rings.mine();
     let wanted = shield_region.unwrap_or(mine);
-    let by_region = |region: &Region| shields_of(view, &rings.get(region)?.ring, key);
+    let by_region = |region: &Region| shields_of(view, &rings.get(region)?.ring, position);
     by_region(wanted)
         .or_else(|| by_region(mine))
         .or_else(|| {
@@ -134,21 +150,18 @@ fn shielding(view: &View, rings: &ShieldRings, shield_region: Option<&Region>, k
             let nearest = nearest(view, rings).filter(|_| wanted == mine && is_formed);
             nearest.and_then(by_region)
         })
-        .unwrap_or_else(|| Shielding::Others(Vec::new()))
+        .unwrap_or(Shielding::Others([None; SHIELDS_ASKED]))
 }
 
 /// The usable shields of a ring; none when there is none. Those behind this node in the ring are not asked: after
 /// itself it would ask the origin.
-fn shields_of(view: &View, ring: &Ring, key: &Key) -> Option<Shielding> {
-    let usable = ring.successors(key).filter(|node| *node == view.me || is_usable(view, *node));
-    let mut chain: Vec<NodeId> = usable.take(SHIELDS_ASKED).collect();
-    match chain.iter().position(|node| *node == view.me) {
-        Some(0) => return Some(Shielding::Me),
-        Some(mine) => chain.truncate(mine),
-        None if chain.is_empty() => return None,
-        None => {}
+fn shields_of(view: &View, ring: &Ring, position: Position) -> Option<Shielding> {
+    let mut usable = usable_nodes(view, ring, position).peekable();
+    if *usable.peek()? == view.me {
+        return Some(Shielding::Me);
     }
-    Some(Shielding::Others(chain))
+    let mut before_me = usable.take_while(|node| *node != view.me);
+    Some(Shielding::Others(std::array::from_fn(|_| before_me.next())))
 }
 
 /// The other region with the nearest usable shield; among equals, the first by name.
@@ -162,26 +175,39 @@ fn nearest<'a>(view: &View, rings: &'a ShieldRings) -> Option<&'a Region> {
     reached.min().map(|(_, region)| region)
 }
 
-/// The nodes to ask as owners, the best first; none when this node comes up first, or none can be asked.
-fn owners(view: &View, key: &Key) -> Vec<NodeId> {
-    // Those behind this node in the ring are not asked: after itself it would ask the origin.
-    let usable = view.ring.successors(key).filter(|node| *node == view.me || is_usable(view, *node));
-    let chain: Vec<NodeId> = usable.take(REPLICAS).collect();
-    let mine = chain.iter().position(|node| *node == view.me);
-    let before_me = &chain[..mine.unwrap_or(chain.len())];
-    let (mut calm, busy): (Vec<NodeId>, Vec<NodeId>) =
-        before_me.iter().partition(|node| !is_too_busy(view, **node));
-    if calm.is_empty() && mine.is_some() {
-        return calm;
+/// Fills an empty list with the nodes to ask as owners, the best first; none when this node comes up first, or none can
+/// be asked.
+fn list_owners(view: &View, position: Position, owners: &mut Vec<Candidate>) {
+    let mut calm = 0;
+    for node in usable_nodes(view, &view.ring, position).take(REPLICAS) {
+        // This node stands in for busy owners. Those behind it are not asked: after itself it would ask the origin.
+        if node == view.me {
+            if calm == 0 {
+                owners.clear();
+            }
+            break;
+        }
+        if is_too_busy(view, node) {
+            owners.push(Candidate::Owner(node));
+        } else {
+            owners.insert(calm, Candidate::Owner(node));
+            calm += 1;
+        }
+        if calm == OWNERS_ASKED {
+            break;
+        }
     }
-    calm.extend(busy);
-    calm.truncate(OWNERS_ASKED);
-    calm
+    owners.truncate(OWNERS_ASKED);
 }
 
-fn previous_owner(view: &View, key: &Key) -> Option<NodeId> {
-    let previous = view.previous.as_ref()?.owner(key)?;
-    let is_other = previous != view.me && view.ring.owner(key) != Some(previous);
+/// This node and the usable others, in the order of the ring.
+fn usable_nodes<'a>(view: &'a View, ring: &'a Ring, position: Position) -> impl Iterator<Item = NodeId> + 'a {
+    ring.successors_from(position).filter(move |node| *node == view.me || is_usable(view, *node))
+}
+
+fn previous_owner(view: &View, position: Position) -> Option<NodeId> {
+    let previous = view.previous.as_ref()?.successors_from(position).next()?;
+    let is_other = previous != view.me && view.ring.successors_from(position).next() != Some(previous);
     (is_other && is_usable(view, previous)).then_some(previous)
 }
 

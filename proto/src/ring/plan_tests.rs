@@ -514,6 +514,20 @@ proptest! {
         prop_assert_eq!(circle(waits), vec![]);
     }
 
+    #[test]
+    fn calm_owners_come_before_busy_ones(sight in any_sight(0, 6), key: [u8; 16]) {
+        let (view, key) = (&sight.view, Key::from_bytes(key));
+        let usable = view.ring.successors(&key).filter(|id| *id == view.me || is_usable(view, *id));
+        let chain: Vec<NodeId> = usable.take(REPLICAS).collect();
+        let mut expected: Vec<NodeId> = chain.iter().copied().take_while(|id| *id != view.me).collect();
+        expected.sort_by_key(|id| is_too_busy(view, *id));
+        let stands_in = chain.contains(&view.me) && expected.iter().all(|id| is_too_busy(view, *id));
+        expected.truncate(if stands_in { 0 } else { OWNERS_ASKED });
+        let mut owners = Vec::new();
+        list_owners(view, Position::of(&key), &mut owners);
+        prop_assert_eq!(owners, expected.into_iter().map(Candidate::Owner).collect::<Vec<_>>());
+    }
+
     /// Every request goes to a higher hop and every plan ends at the origin, so the number of hops bounds the path.
     #[test]
     fn every_way_leads_up_and_ends_at_the_origin(sights in any_pop(), key: [u8; 16]) {
