@@ -429,8 +429,9 @@ impl Inner {
         may_be_stale: bool,
     ) -> Result<(Framed, bool), AskErrorKind> {
         let OutboundRequest { to, far_tcp, of, control, peer, .. } = *outbound;
+        // The futures that may shake hands are boxed, or each request on a pooled connection would carry their size.
         if to.carrier == Carrier::Quic && far_tcp.is_none() {
-            return self.quic_stream(peer, to.address, of).await;
+            return Box::pin(self.quic_stream(peer, to.address, of)).await;
         }
         let address = far_tcp.unwrap_or(to.address);
         let may_reuse = may_be_stale && !(far_tcp.is_some() && peer.tcp.lock().is_stalled());
@@ -442,7 +443,7 @@ impl Inner {
         match idle {
             Some(framed) => Ok((framed, false)),
             None if far_tcp.is_some() => self.tcp_or_quic(peer, address, to.address).await,
-            None => Ok((self.open_tcp(peer, address, control).await?, true)),
+            None => Ok((Box::pin(self.open_tcp(peer, address, control)).await?, true)),
         }
     }
 
