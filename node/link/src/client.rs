@@ -117,6 +117,13 @@ struct InFlight {
 impl InFlight {
     async fn next(&mut self) -> Result<Frame, AskError> {
         let Some(framed) = &mut self.framed else { return Err(AskErrorKind::Broken.of(self.peer.id)) };
+        // Most frames arrive with an earlier one, and need no timer.
+        match framed.next_buffered(Expect::Answer) {
+            Ok(Some(frame)) => return Ok(frame),
+            Ok(None) => {}
+            Err(error) => return Err(self.failed(error.into())),
+        }
+
         let (within, mut silences) = (self.link.settings.silence_timeout, 1);
         let kind = loop {
             match self.link.await_frame(self.quic, within, framed.next(Expect::Answer)).await {

@@ -62,13 +62,16 @@ impl Pool {
     /// Keeps a connection whose request has ended.
     pub(super) fn keep(&self, framed: Framed, address: SocketAddr) {
         let now = Instant::now();
-        self.insert(Idle { framed, address, used: Some(now), since: now });
+        self.store(Idle { framed, address, used: Some(now), since: now });
     }
 
     /// Keeps a connection on which the peer has just answered.
-    pub(super) fn insert(&self, mut new: Idle) {
+    pub(super) fn insert(&self, new: Idle) {
+        self.store(Idle { since: Instant::now(), ..new });
+    }
+
+    fn store(&self, mut new: Idle) {
         new.framed.rest();
-        new.since = Instant::now();
         let mut idle = self.idle.lock();
         if idle.len() < self.idle_max {
             let at = idle.partition_point(|idle| idle.used <= new.used);
