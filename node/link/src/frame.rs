@@ -22,12 +22,14 @@
 use std::{
     future::poll_fn,
     io,
+    pin::pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
     time::{Duration, Instant},
 };
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use starling_base::tcp;
 use starling_proto::wire::{self, Message, WireError};
 use tokio::time::timeout;
@@ -381,15 +383,20 @@ impl Framed {
         self.peer = None;
     }
 
-    /// Sends the queued frames.
+    /// Sends the queued frames. After an error or a cancellation, nothing more may be sent.
     pub(super) async fn flush(&mut self, within: Duration) -> Result<(), FrameError> {
         let bytes @ 1.. = self.unsent_bytes() else { return Ok(()) };
-        let mut chunks = std::mem::take(&mut self.chunks);
-        if !self.out.is_empty() {
-            chunks.push(self.out.split().freeze());
+        {
+            let mut write = pin!(self.transport.write(&mut self.chunks, &mut self.out));
+            // Most writes fit into the socket, and need no timer.
+            match write.as_mut().now_or_never() {
+                Some(written) => written?,
+                None => timeout(within, write).await.map_err(|_| FrameError::Stalled)??,
+            }
         }
-        let written = timeout(within, self.transport.write(&mut chunks)).await;
-        written.map_err(|_| FrameError::Stalled)??;
+        self.chunks.clear();
+        self.out.clear();
+
         if let Some(peer) = &self.peer {
             peer.counters.bytes_out.add(bytes as u64);
             let now = Instant::now();
@@ -408,6 +415,7 @@ impl Framed {
     }
 
     fn put_bytes(&mut self, kind: Kind, payload: &[u8]) {
+        self.out.reserve(HEADER_BYTES + payload.len());
         self.put_header(kind, payload.len());
         self.out.put_slice(payload);
     }

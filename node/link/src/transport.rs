@@ -87,11 +87,16 @@ impl Transport {
         }
     }
 
-    /// Sends the chunks, of which none is empty, and flushes.
-    pub(super) async fn write(&mut self, chunks: &mut [Bytes]) -> io::Result<()> {
+    /// Sends the chunks, of which none is empty, then the tail, and flushes. The caller clears both afterwards.
+    pub(super) async fn write(&mut self, chunks: &mut Vec<Bytes>, tail: &mut BytesMut) -> io::Result<()> {
         match self {
+            Self::Tcp(tls) if chunks.is_empty() => {
+                tls.write_all(&tail[..]).await?;
+                tls.flush().await
+            }
             Self::Tcp(tls) => {
-                let mut slices: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+                let mut slices: Vec<_> =
+                    chunks.iter().map(|chunk| IoSlice::new(chunk)).chain([IoSlice::new(&tail[..])]).collect();
                 let mut rest = &mut slices[..];
                 while !rest.is_empty() {
                     match tls.write_vectored(rest).await? {
@@ -101,7 +106,12 @@ impl Transport {
                 }
                 tls.flush().await
             }
-            Self::Quic { send, .. } => Ok(send.write_all_chunks(chunks).await?),
+            Self::Quic { send, .. } => {
+                if !tail.is_empty() {
+                    chunks.push(tail.split().freeze());
+                }
+                Ok(send.write_all_chunks(chunks).await?)
+            }
         }
     }
 
