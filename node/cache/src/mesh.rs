@@ -13,6 +13,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use starling_base::per_core::PerCore;
 use starling_outcomes::sampling;
 use starling_proto::{
     Key, NodeId, UnixMs,
@@ -43,8 +44,11 @@ type PreviousFutility = Futility<256>;
 /// A key may be advertised as hot after this many requests.
 const HOTTEST_FROM_REQUESTS: u32 = 16;
 
-/// Above this count only one request in 16 is counted, since all cores share the counts.
-const SAMPLED_FROM_REQUESTS: u8 = 128;
+/// Recent copies raise the number of requests that a copy needs by at most this.
+const CROWDING_MAX: u64 = 128;
+
+/// A core keeps this many requests between two merges. Of more, it keeps a sample.
+const DEFERRED_MAX: usize = 512;
 
 /// The half-life of request counts.
 const WINDOW_MS: u64 = 10_000;
@@ -83,6 +87,7 @@ pub struct Mesh {
     pub settings: MeshSettings,
     /// Request frequencies of this node's clients.
     popularity: Popularity,
+    deferred: PerCore<Mutex<DeferredRequests>>,
     aged_ms: AtomicU64,
     /// The size of recent copies, which ages with the frequencies.
     copied_bytes: AtomicU64,
@@ -98,6 +103,29 @@ struct Previous {
     owners: HashMap<NodeId, Arc<PreviousFutility>>,
 }
 
+/// The requests of one core that the shared frequencies lack so far. Each has the same chance to be kept (reservoir
+/// sampling), so the hottest keys keep their order.
+#[derive(Default)]
+struct DeferredRequests {
+    keys: Vec<Key>,
+    requests: u32,
+}
+
+impl DeferredRequests {
+    fn add(&mut self, key: Key) {
+        self.requests = self.requests.saturating_add(1);
+        if self.keys.len() < DEFERRED_MAX {
+            self.keys.push(key);
+        } else if let Some(kept) = self.keys.get_mut((sampling::random() % self.requests) as usize) {
+            *kept = key;
+        }
+    }
+
+    fn take(&mut self) -> Vec<Key> {
+        std::mem::take(self).keys
+    }
+}
+
 impl Mesh {
     pub fn new(parts: MeshParts, memory_bytes: u64) -> Self {
         let MeshParts { view, shields, peers, settings } = parts;
@@ -108,6 +136,7 @@ impl Mesh {
             peers,
             settings,
             popularity: Popularity::default(),
+            deferred: PerCore::new(Mutex::default),
             aged_ms: AtomicU64::new(0),
             copied_bytes: AtomicU64::new(0),
             memory_bytes,
@@ -169,14 +198,34 @@ impl Mesh {
     #[inline]
     pub fn count_request(&self, key: &Key, now: UnixMs) {
         self.age(now);
-        if self.popularity.estimate(key) < SAMPLED_FROM_REQUESTS || sampling::random().is_multiple_of(16) {
+        // The count decides about a copy, so all cores must see it at once until it would survive a halving.
+        if self.popularity.estimate(key) < self.requests_for_copy().saturating_mul(2) {
             self.popularity.touch(key);
+        } else {
+            self.count_hit(key);
+        }
+    }
+
+    /// Counts a client's request that decides about no copy. It touches only this core's memory, and takes effect with
+    /// the next heartbeat.
+    #[inline]
+    pub fn count_hit(&self, key: &Key) {
+        self.deferred.local().lock().add(*key);
+    }
+
+    fn merge_deferred(&self) {
+        for deferred in self.deferred.iter() {
+            let keys = deferred.lock().take();
+            for key in &keys {
+                self.popularity.touch(key);
+            }
         }
     }
 
     /// The most requested recent keys, hottest first.
     pub fn hottest(&self, count: usize, now: UnixMs) -> Vec<Key> {
         self.age(now);
+        self.merge_deferred();
         self.popularity.hottest(count, HOTTEST_FROM_REQUESTS).into_iter().map(|hot| hot.key).collect()
     }
 
@@ -184,17 +233,21 @@ impl Mesh {
         let aged_ms = self.aged_ms.load(Relaxed);
         let is_due = now >= aged_ms.saturating_add(WINDOW_MS);
         if is_due && self.aged_ms.compare_exchange(aged_ms, now, AcqRel, Relaxed).is_ok() {
+            self.merge_deferred();
             self.popularity.age();
             self.copied_bytes.store(self.copied_bytes.load(Relaxed) / 2, Relaxed);
         }
     }
 
+    /// The number of recent requests from which a non-owner keeps a copy.
+    fn requests_for_copy(&self) -> u8 {
+        let crowding = self.copied_bytes.load(Relaxed) * COPIES_MEMORY_PART / self.memory_bytes.max(1);
+        KEPT_FROM_REQUESTS + crowding.min(CROWDING_MAX) as u8
+    }
+
     /// Whether the key is popular enough for non-owners to keep a copy.
     pub fn is_hot(&self, key: &Key) -> bool {
-        let crowding = self.copied_bytes.load(Relaxed) * COPIES_MEMORY_PART / self.memory_bytes.max(1);
-        u64::from(self.popularity.estimate(key))
-            >= u64::from(KEPT_FROM_REQUESTS) + crowding.min(SAMPLED_FROM_REQUESTS.into())
-            || self.view.borrow().hot.contains(key)
+        self.popularity.estimate(key) >= self.requests_for_copy() || self.view.borrow().hot.contains(key)
     }
 
     /// Whether a non-owner keeps a response of this length, which then counts as a copy.
@@ -226,5 +279,27 @@ impl Mesh {
             Candidate::Shield(node) => format!("shield:{}", view.name_of(&node)),
             Candidate::Origin => "origin".to_owned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_requests_is_sampled_evenly_and_a_few_are_all_kept() {
+        let [early, late] = ["early", "late"].map(Key::of);
+        let mut deferred = DeferredRequests::default();
+        for request in 0..100_000 {
+            deferred.add(if request < 75_000 { early } else { late });
+        }
+        let sample = deferred.take();
+        assert_eq!(sample.len(), DEFERRED_MAX);
+        let of_late = sample.iter().filter(|key| **key == late).count();
+        assert!(of_late.abs_diff(DEFERRED_MAX / 4) < 50, "{of_late}");
+
+        deferred.add(early);
+        deferred.add(late);
+        assert_eq!(deferred.take(), [early, late]);
     }
 }
