@@ -54,6 +54,9 @@ def environment(home: pathlib.Path, more: dict | None = None) -> dict[str, str]:
     """The environment of a child. It inherits no proxy, account or setting of the person who runs the lab."""
     path = f"{os.environ['PATH']}:{TOOLS}/bin:/usr/sbin:/sbin"
     variables = {"PATH": path, "HOME": home, "LANG": "C.UTF-8", "PYTHONDONTWRITEBYTECODE": 1} | (more or {})
+    # A node that is built for the training of the package writes its counts there.
+    if profile := os.environ.get("LLVM_PROFILE_FILE"):
+        variables["LLVM_PROFILE_FILE"] = profile
     return {name: str(value) for name, value in variables.items()}
 
 
