@@ -3,7 +3,7 @@
 //! A `HeaderMap` has over 100 bytes of overhead per line, so ten lines outweigh most small objects. Readers use the
 //! packed form, and writers convert it to a map.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -287,15 +287,31 @@ pub fn serialize_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::
 
 impl<'de> Deserialize<'de> for PackedFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let lines = Vec::<(String, Bytes)>::deserialize(deserializer)?;
-        let bytes = lines.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
+        #[derive(Deserialize)]
+        struct Line<'a>(#[serde(borrow)] Cow<'a, str>, #[serde(borrow)] Cow<'a, [u8]>);
+
+        let lines: Vec<Line<'de>> = if deserializer.is_human_readable() {
+            // Such formats write bytes as a list of numbers, which cannot be borrowed.
+            let lines = Vec::<(String, Bytes)>::deserialize(deserializer)?;
+            lines
+                .into_iter()
+                .map(|(name, value)| Line(Cow::Owned(name), Cow::Owned(value.to_vec())))
+                .collect()
+        } else {
+            Vec::deserialize(deserializer)?
+        };
+        let bytes = lines.iter().map(|Line(name, value)| name.len() + value.len() + 2).sum();
         let mut packed = Vec::with_capacity(bytes);
-        for (mut name, value) in lines {
-            name.make_ascii_lowercase();
-            if !is_name(name.as_bytes()) || !is_value(&value) {
+        for Line(mut name, value) in lines {
+            let mut is_valid_name = is_name(name.as_bytes());
+            if !is_valid_name {
+                name.to_mut().make_ascii_lowercase();
+                is_valid_name = is_name(name.as_bytes());
+            }
+            if !is_valid_name || !is_value(&value) {
                 return Err(D::Error::custom("a header field is invalid"));
             }
-            put_name(&mut packed, name);
+            put_name(&mut packed, name.as_bytes());
             put(&mut packed, &value);
         }
         Ok(Self(packed.into_boxed_slice()))
