@@ -77,6 +77,7 @@ impl Code {
     }
 
     /// The symbol that `bits` begin with, and its length.
+    #[inline]
     fn symbol(&self, bits: u64) -> Option<(u8, u32)> {
         if let (symbol, length @ 1..) = self.short[(bits >> (64 - SHORT)) as usize] {
             return Some((symbol, u32::from(length)));
@@ -95,17 +96,21 @@ impl Code {
 pub(crate) fn decode(encoded: &[u8], out: &mut impl Extend<u8>) -> Option<()> {
     let (mut bits, mut filled, mut rest) = (0_u64, 0_u32, encoded);
     loop {
-        while filled <= 56
-            && let Some((byte, after)) = rest.split_first()
-        {
-            bits |= u64::from(*byte) << (56 - filled);
-            filled += 8;
-            rest = after;
-        }
-        // Section 5.2: padding is shorter than a byte, and all ones.
-        let padding = !(u64::MAX.checked_shr(filled).unwrap_or(0));
-        if filled < 8 && bits == padding {
-            return Some(());
+        if filled < LONGEST as u32 {
+            if let Some((word, after)) = rest.split_first_chunk() {
+                bits |= u64::from(u32::from_be_bytes(*word)) << (32 - filled);
+                filled += 32;
+                rest = after;
+            } else {
+                for byte in std::mem::take(&mut rest) {
+                    bits |= u64::from(*byte) << (56 - filled);
+                    filled += 8;
+                }
+                // Section 5.2: padding is shorter than a byte, and all ones.
+                if filled < 8 && bits == !(u64::MAX >> filled) {
+                    return Some(());
+                }
+            }
         }
         let (symbol, length) = CODE.symbol(bits)?;
         if length > filled {
@@ -130,10 +135,14 @@ pub(super) fn encode(text: &[u8], out: &mut BytesMut) {
         let length = u32::from(LENGTHS[usize::from(*byte)]);
         bits = bits << length | u64::from(CODE.codes[usize::from(*byte)]);
         filled += length;
-        while filled >= 8 {
-            filled -= 8;
-            out.extend_from_slice(&[(bits >> filled) as u8]);
+        if filled >= 32 {
+            filled -= 32;
+            out.extend_from_slice(&((bits >> filled) as u32).to_be_bytes());
         }
+    }
+    while filled >= 8 {
+        filled -= 8;
+        out.extend_from_slice(&[(bits >> filled) as u8]);
     }
     if filled > 0 {
         out.extend_from_slice(&[(bits << (8 - filled)) as u8 | 0xff >> filled]);
