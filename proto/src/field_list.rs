@@ -87,7 +87,13 @@ impl FieldList {
 
     /// Reads lines of the form `name ":" OWS value OWS CRLF` (RFC 9112 section 5), and repairs nothing.
     pub fn parse(lines: &[u8]) -> Result<Self, LineError> {
-        let mut fields = Self { text: lines.to_vec(), lines: Vec::with_capacity(16), ..Self::default() };
+        Self::parse_with_room(lines, 0, 0)
+    }
+
+    /// [`Self::parse`] with room for more lines and bytes.
+    pub fn parse_with_room(lines: &[u8], more_lines: usize, more_bytes: usize) -> Result<Self, LineError> {
+        let mut fields = Self::with_capacity(16 + more_lines, lines.len() + more_bytes);
+        fields.text.extend_from_slice(lines);
         let mut start = 0;
         while start < lines.len() {
             let colon = start + lower_token(&mut fields.text[start..]);

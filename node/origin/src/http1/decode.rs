@@ -61,7 +61,7 @@ fn usual_head(input: &[u8]) -> Option<(Head, usize)> {
     let (lines, rest) = rest.split_at(empty_line_start(rest)?);
     let body = rest.strip_prefix(b"\r\n")?;
 
-    let headers = FieldList::parse(lines).ok()?;
+    let headers = FieldList::parse_with_room(lines, ADDED_LINES, ADDED_BYTES).ok()?;
     if headers.len() > FIELDS_MAX {
         return None;
     }
@@ -75,7 +75,6 @@ fn usual_head(input: &[u8]) -> Option<(Head, usize)> {
         }
         start = end + 2;
     }
-    let headers = headers.with_room(ADDED_LINES, ADDED_BYTES);
     Some((Head { status, version: Version::HTTP_11, headers }, input.len() - body.len()))
 }
 
