@@ -65,6 +65,39 @@ const NAMES: [&str; 40] = [
 /// The first byte of such a name. A length from here on takes more than one byte.
 const KNOWN: u8 = 128;
 
+/// For each [`slot`], the place in [`NAMES`] of the only name that can have it.
+static PLACES: [u8; 256] = {
+    let mut places = [u8::MAX; 256];
+    let mut place = 0;
+    while place < NAMES.len() {
+        let slot = slot(NAMES[place].as_bytes());
+        assert!(places[slot] == u8::MAX, "two names share a slot: change the factors in `slot`");
+        places[slot] = place as u8;
+        place += 1;
+    }
+    places
+};
+
+/// A hash that differs for all [`NAMES`].
+#[inline]
+const fn slot(name: &[u8]) -> usize {
+    let [first, .., last] = name else { return 0 };
+    (name.len() * 3 + *first as usize * 3 + *last as usize * 5 + name[name.len() / 2] as usize) % 256
+}
+
+/// The byte that stands for a common name.
+#[inline]
+fn code_of(name: &[u8]) -> Option<u8> {
+    let place = PLACES[slot(name)];
+    if NAMES.get(usize::from(place))?.as_bytes() == name { Some(KNOWN + place) } else { None }
+}
+
+/// The inverse of [`code_of`].
+#[inline]
+fn name_of(code: u8) -> Option<&'static str> {
+    NAMES.get(usize::from(code.checked_sub(KNOWN)?)).copied()
+}
+
 /// Field lookup in packed or unpacked headers.
 pub trait Lines {
     /// The values of the lines with this name.
@@ -200,8 +233,8 @@ fn put(packed: &mut Vec<u8>, text: &[u8]) {
 
 fn put_name(packed: &mut Vec<u8>, name: impl AsRef<[u8]>) {
     let name = name.as_ref();
-    match NAMES.iter().position(|known| known.as_bytes() == name) {
-        Some(place) => packed.push(KNOWN + place as u8),
+    match code_of(name) {
+        Some(code) => packed.push(code),
         None if name.len() < usize::from(KNOWN) => put(packed, name),
         None => put_long(packed, name),
     }
@@ -209,8 +242,7 @@ fn put_name(packed: &mut Vec<u8>, name: impl AsRef<[u8]>) {
 
 #[inline]
 fn take_name<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let known = rest.first()?.checked_sub(KNOWN).and_then(|place| NAMES.get(usize::from(place)));
-    match known {
+    match name_of(*rest.first()?) {
         Some(name) => {
             *rest = &rest[1..];
             Some(name.as_bytes())
@@ -272,8 +304,13 @@ impl Serialize for PackedFields {
         struct Line<'a>(&'a str, #[serde(serialize_with = "serialize_bytes")] &'a [u8]);
 
         let mut lines = serializer.serialize_seq(Some(self.iter().count()))?;
-        for (name, value) in self.iter() {
-            lines.serialize_element(&Line(std::str::from_utf8(name).expect("a name is ASCII"), value))?;
+        let mut rest = &self.0[..];
+        while let Some(&code) = rest.first()
+            && let Some(name) = take_name(&mut rest)
+            && let Some(value) = take(&mut rest)
+        {
+            let name = name_of(code).unwrap_or_else(|| str::from_utf8(name).expect("a name is ASCII"));
+            lines.serialize_element(&Line(name, value))?;
         }
         lines.end()
     }
@@ -350,6 +387,19 @@ mod tests {
                 .iter())
         );
         assert_eq!(PackedFields::from(headers(&[("etag", "\"1\"")])).heap_bytes(), 5);
+    }
+
+    #[test]
+    fn the_table_finds_the_same_names_as_a_search() {
+        for known in NAMES {
+            for (at, letter) in (0..known.len()).flat_map(|at| (b'a'..=b'z').map(move |letter| (at, letter)))
+            {
+                let mut name = known.as_bytes().to_vec();
+                name[at] = letter;
+                let expected = NAMES.into_iter().find(|known| known.as_bytes() == name);
+                assert_eq!(code_of(&name).and_then(name_of), expected);
+            }
+        }
     }
 
     proptest! {
