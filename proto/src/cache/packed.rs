@@ -7,7 +7,11 @@ use std::{borrow::Cow, fmt};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error, ser::SerializeSeq};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{Error, SeqAccess, Visitor},
+    ser::SerializeSeq,
+};
 
 use crate::{
     FieldList,
@@ -324,35 +328,64 @@ pub fn serialize_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::
 
 impl<'de> Deserialize<'de> for PackedFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        struct Line<'a>(#[serde(borrow)] Cow<'a, str>, #[serde(borrow)] Cow<'a, [u8]>);
-
-        let lines: Vec<Line<'de>> = if deserializer.is_human_readable() {
-            // Such formats write bytes as a list of numbers, which cannot be borrowed.
-            let lines = Vec::<(String, Bytes)>::deserialize(deserializer)?;
-            lines
-                .into_iter()
-                .map(|(name, value)| Line(Cow::Owned(name), Cow::Owned(value.to_vec())))
-                .collect()
-        } else {
-            Vec::deserialize(deserializer)?
-        };
-        let bytes = lines.iter().map(|Line(name, value)| name.len() + value.len() + 2).sum();
-        let mut packed = Vec::with_capacity(bytes);
-        for Line(mut name, value) in lines {
-            let mut is_valid_name = is_name(name.as_bytes());
-            if !is_valid_name {
-                name.to_mut().make_ascii_lowercase();
-                is_valid_name = is_name(name.as_bytes());
-            }
-            if !is_valid_name || !is_value(&value) {
-                return Err(D::Error::custom("a header field is invalid"));
-            }
-            put_name(&mut packed, name.as_bytes());
-            put(&mut packed, &value);
+        if !deserializer.is_human_readable() {
+            return deserializer.deserialize_seq(LinesVisitor);
+        }
+        // Such formats write bytes as a list of numbers, which cannot be borrowed.
+        let mut packed = Vec::new();
+        for (name, value) in Vec::<(String, Bytes)>::deserialize(deserializer)? {
+            put_checked::<D::Error>(&mut packed, name.as_bytes(), &value)?;
         }
         Ok(Self(packed.into_boxed_slice()))
     }
+}
+
+/// Packs each line as it is decoded.
+struct LinesVisitor;
+
+impl<'de> Visitor<'de> for LinesVisitor {
+    type Value = PackedFields;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a sequence")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut lines: A) -> Result<PackedFields, A::Error> {
+        #[derive(Deserialize)]
+        struct Line<'a>(#[serde(borrow)] Cow<'a, str>, #[serde(borrow)] Cow<'a, [u8]>);
+        const USUAL_BYTES_MAX: usize = 1024;
+
+        if lines.size_hint() == Some(0) {
+            return Ok(PackedFields::default());
+        }
+        let mut packed = Vec::with_capacity(USUAL_BYTES_MAX);
+        while let Some(Line(name, value)) = lines.next_element::<Line<'de>>()? {
+            put_checked::<A::Error>(&mut packed, name.as_bytes(), &value)?;
+        }
+        // An allocator may keep the spare room of a vector that shrinks, so this copies.
+        Ok(PackedFields(packed.as_slice().into()))
+    }
+}
+
+/// Appends a decoded line with its name in lower case, if it is valid.
+fn put_checked<E: Error>(packed: &mut Vec<u8>, name: &[u8], value: &[u8]) -> Result<(), E> {
+    let invalid = || E::custom("a header field is invalid");
+    if !is_value(value) {
+        return Err(invalid());
+    }
+    if let Some(code) = code_of(name) {
+        packed.push(code);
+    } else if is_name(name) {
+        put_name(packed, name);
+    } else {
+        let lower = name.to_ascii_lowercase();
+        if !is_name(&lower) {
+            return Err(invalid());
+        }
+        put_name(packed, lower);
+    }
+    put(packed, value);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -399,6 +432,22 @@ mod tests {
                 let expected = NAMES.into_iter().find(|known| known.as_bytes() == name);
                 assert_eq!(code_of(&name).and_then(name_of), expected);
             }
+        }
+    }
+
+    #[test]
+    fn decoded_lines_are_checked_and_get_names_in_lower_case() {
+        use crate::codec::{Trailing, decode_bare, encode_bare};
+        let decode = |line: (&str, &str)| {
+            decode_bare::<1024, PackedFields>(&encode_bare(&[line].as_slice()), Trailing::Refused).ok()
+        };
+        for name in ["etag", "ETag", "x-a", "X-A"] {
+            let lower = name.to_ascii_lowercase();
+            let packed = decode((name, "1")).expect("it decodes");
+            assert_eq!(encode_bare(&packed), encode_bare(&[(lower, "1")].as_slice()));
+        }
+        for line in [("", "1"), ("a b", "1"), ("etag", "\n")] {
+            assert_eq!(decode(line), None);
         }
     }
 
