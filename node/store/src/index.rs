@@ -97,6 +97,10 @@ impl Index {
         records.seek(key.as_bytes());
         while let Some((name, value)) = records.item() {
             let (_, id) = parse_name(name).filter(|(of, _)| of == key)?;
+            if found.is_empty() {
+                // Records are large, and most keys have one.
+                found.reserve_exact(1);
+            }
             found.push((id, codec::decode(value).ok().filter(Record::is_whole)?));
             records.next();
         }
