@@ -169,18 +169,18 @@ impl Directives {
 
     fn take(&mut self, member: &Member<'_>) {
         match &*member.name {
-            "no-store" => self.no_store = true,
-            "no-cache" => self.no_cache.widen(member.text()),
-            "private" => self.private.widen(member.text()),
-            "public" => self.public = true,
-            "must-revalidate" => self.must_revalidate = true,
-            "proxy-revalidate" => self.proxy_revalidate = true,
-            "must-understand" => self.must_understand = true,
-            "immutable" => self.immutable = true,
-            "max-age" => shorten(&mut self.max_age, member.seconds()),
-            "s-maxage" => shorten(&mut self.s_maxage, member.seconds()),
-            "stale-while-revalidate" => shorten(&mut self.stale_while_revalidate, member.seconds()),
-            "stale-if-error" => shorten(&mut self.stale_if_error, member.seconds()),
+            b"no-store" => self.no_store = true,
+            b"no-cache" => self.no_cache.widen(member.text()),
+            b"private" => self.private.widen(member.text()),
+            b"public" => self.public = true,
+            b"must-revalidate" => self.must_revalidate = true,
+            b"proxy-revalidate" => self.proxy_revalidate = true,
+            b"must-understand" => self.must_understand = true,
+            b"immutable" => self.immutable = true,
+            b"max-age" => shorten(&mut self.max_age, member.seconds()),
+            b"s-maxage" => shorten(&mut self.s_maxage, member.seconds()),
+            b"stale-while-revalidate" => shorten(&mut self.stale_while_revalidate, member.seconds()),
+            b"stale-if-error" => shorten(&mut self.stale_if_error, member.seconds()),
             _ => {}
         }
     }
@@ -188,7 +188,7 @@ impl Directives {
     /// Takes a directive of `Surrogate-Control`, whose `max-age=60+30` grants 30 seconds of staleness.
     fn take_surrogate(&mut self, member: &Member<'_>) {
         let Argument::Text(text) = &member.argument else { return self.take(member) };
-        let Some(plus) = text.iter().position(|byte| *byte == b'+').filter(|_| member.name == "max-age")
+        let Some(plus) = text.iter().position(|byte| *byte == b'+').filter(|_| *member.name == *b"max-age")
         else {
             return self.take(member);
         };
@@ -278,17 +278,17 @@ impl RequestDirectives {
 
     fn take(&mut self, member: &Member<'_>) {
         match &*member.name {
-            "no-cache" => self.no_cache = true,
-            "no-store" => self.no_store = true,
-            "only-if-cached" => self.only_if_cached = true,
-            "max-age" => shorten(&mut self.max_age, member.seconds()),
-            "min-fresh" => {
+            b"no-cache" => self.no_cache = true,
+            b"no-store" => self.no_store = true,
+            b"only-if-cached" => self.only_if_cached = true,
+            b"max-age" => shorten(&mut self.max_age, member.seconds()),
+            b"min-fresh" => {
                 let seconds = member.seconds();
                 self.min_fresh = Some(self.min_fresh.map_or(seconds, |old| old.max(seconds)));
             }
-            "max-stale" if member.argument == Argument::None => shorten(&mut self.max_stale, u64::MAX),
-            "max-stale" => shorten(&mut self.max_stale, member.seconds()),
-            "stale-if-error" => shorten(&mut self.stale_if_error, member.seconds()),
+            b"max-stale" if member.argument == Argument::None => shorten(&mut self.max_stale, u64::MAX),
+            b"max-stale" => shorten(&mut self.max_stale, member.seconds()),
+            b"stale-if-error" => shorten(&mut self.stale_if_error, member.seconds()),
             _ => {}
         }
     }
@@ -303,16 +303,16 @@ pub(super) fn pragma_no_cache(headers: &impl Lines) -> bool {
 #[derive(Debug, PartialEq, Eq)]
 struct Member<'a> {
     /// In lower case.
-    name: Cow<'a, str>,
-    argument: Argument,
+    name: Cow<'a, [u8]>,
+    argument: Argument<'a>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Argument {
+enum Argument<'a> {
     /// There is no `=`.
     None,
     /// A token, or the inside of a quoted string.
-    Text(Vec<u8>),
+    Text(Cow<'a, [u8]>),
     /// Not of the grammar: whitespace beside the `=`, or an open quote.
     Malformed,
 }
@@ -323,7 +323,7 @@ impl<'a> Member<'a> {
             return Self { name: lower(member), argument: Argument::None };
         };
         let (name, value) = (&member[..equals], &member[equals + 1..]);
-        let spaced = fields::trim(name) != name || fields::trim(value) != value;
+        let spaced = fields::trim(name).len() != name.len() || fields::trim(value).len() != value.len();
         let argument = match unquote(value) {
             Some(text) if !spaced => Argument::Text(text),
             _ => Argument::Malformed,
@@ -345,17 +345,18 @@ impl<'a> Member<'a> {
     }
 }
 
-fn lower(name: &[u8]) -> Cow<'_, str> {
-    match str::from_utf8(name) {
-        Ok(text) if !name.iter().any(u8::is_ascii_uppercase) => text.into(),
-        _ => name.iter().map(|byte| char::from(byte.to_ascii_lowercase())).collect(),
+fn lower(name: &[u8]) -> Cow<'_, [u8]> {
+    if name.iter().any(u8::is_ascii_uppercase) {
+        Cow::Owned(name.to_ascii_lowercase())
+    } else {
+        Cow::Borrowed(name)
     }
 }
 
 /// A token as it is, or a quoted string without quotes and escapes.
-fn unquote(value: &[u8]) -> Option<Vec<u8>> {
+fn unquote(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     if !value.contains(&b'"') {
-        return Some(value.to_vec());
+        return Some(Cow::Borrowed(value));
     }
     if value.first() != Some(&b'"') || fields::quoted_end(value, 0) != Some(value.len()) {
         return None;
@@ -366,7 +367,7 @@ fn unquote(value: &[u8]) -> Option<Vec<u8>> {
         let byte = if *byte == b'\\' { bytes.next()? } else { byte };
         text.push(*byte);
     }
-    Some(text)
+    Some(Cow::Owned(text))
 }
 
 #[cfg(test)]
