@@ -14,6 +14,15 @@ static KNOWN: LazyLock<Vec<Pattern<'static>>> = LazyLock::new(|| {
     patterns
 });
 
+/// The [`leading_bytes`] of each stem in [`KNOWN`]. Numbers are searched much faster than texts.
+static LEADING: LazyLock<Vec<u64>> =
+    LazyLock::new(|| KNOWN.iter().map(|pattern| leading_bytes(pattern.stem)).collect());
+
+/// The first eight bytes, as a number that sorts like the text.
+fn leading_bytes(name: &[u8]) -> u64 {
+    name.iter().take(8).enumerate().fold(0, |number, (at, byte)| number | (u64::from(*byte) << (56 - 8 * at)))
+}
+
 #[derive(Clone, Copy)]
 struct Pattern<'a> {
     stem: &'a [u8],
@@ -33,10 +42,15 @@ impl<'a> Pattern<'a> {
 
 /// Whether a cookie of this name is known to be harmless.
 pub fn is_harmless(name: &[u8], further: &[String]) -> bool {
-    let candidate = KNOWN[..KNOWN.partition_point(|pattern| pattern.stem <= name)].last();
-    let is_listed = candidate.is_some_and(|pattern| pattern.matches(name))
-        || further.iter().any(|text| Pattern::new(text).matches(name));
-    is_listed && is_name(name)
+    is_listed(name, further) && is_name(name)
+}
+
+fn is_listed(name: &[u8], further: &[String]) -> bool {
+    let leading = leading_bytes(name);
+    let end = LEADING.partition_point(|known| *known <= leading);
+    let candidate = KNOWN[..end].iter().rfind(|pattern| pattern.stem <= name);
+    candidate.is_some_and(|pattern| pattern.matches(name))
+        || further.iter().any(|text| Pattern::new(text).matches(name))
 }
 
 /// Whether a line of `Cookie` has only harmless cookies, however an origin parses it.
@@ -62,13 +76,14 @@ pub fn name_of(cookie: &[u8]) -> Option<&[u8]> {
 
 fn is_harmless_cookie(cookie: &[u8], further: &[String]) -> bool {
     name_of(cookie)
-        .is_some_and(|name| is_harmless(name, further) && !may_hide_cookie(&cookie[name.len() + 1..]))
+        .is_some_and(|name| is_listed(name, further) && !may_hide_cookie(&cookie[name.len() + 1..]))
 }
 
 /// Some parsers also end a value at a comma (RFC 2109 section 4.3.4), a space or a quote, and find a session in `1, session=2`.
 fn may_hide_cookie(value: &[u8]) -> bool {
     let may_end_value = |byte: &u8| matches!(byte, b',' | b'"') || !byte.is_ascii_graphic();
-    value.iter().skip_while(|byte| !may_end_value(byte)).any(|byte| *byte == b'=')
+    // Few values have an `=`, and that search is the faster one.
+    value.contains(&b'=') && value.iter().skip_while(|byte| !may_end_value(byte)).any(|byte| *byte == b'=')
 }
 
 /// A name is a token (RFC 6265 section 4.1.1).
@@ -80,6 +95,18 @@ fn is_name(name: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_search_agrees_with_trying_each_pattern() {
+        for pattern in KNOWN.iter() {
+            for length in 0..=pattern.stem.len() {
+                for end in ["", "\0", "a", "~"] {
+                    let name = [&pattern.stem[..length], end.as_bytes()].concat();
+                    assert_eq!(is_listed(&name, &[]), KNOWN.iter().any(|known| known.matches(&name)));
+                }
+            }
+        }
+    }
 
     #[test]
     fn each_listed_name_is_found_and_none_covers_another() {
