@@ -133,17 +133,14 @@ fn push_spelling(text: &mut String, path_and_query: &str, normal: &str, rules: &
 
 /// Extracts the purge URL from a key's text. Returns `None` if there is none, or if escaping has changed it.
 pub fn url_of(text: &str) -> Option<String> {
-    let (mut rest, mut url) = (text, String::new());
+    let (mut rest, mut host) = (text, Cow::Borrowed(""));
     while let Some(kind) = rest.chars().next().filter(char::is_ascii_lowercase) {
-        let (length, after) = rest[1..].split_once(':')?;
-        let (value, after) = after.split_at_checked(length.parse().ok()?)?;
+        let colon = rest.bytes().position(|byte| byte == b':')?;
+        let (value, after) = rest[colon + 1..].split_at_checked(rest[1..colon].parse().ok()?)?;
         match kind {
             'h' | 't' if value.contains('\\') => return None,
-            'h' => url.push_str(value),
-            't' => {
-                url.push_str(value);
-                return Some(url);
-            }
+            'h' => host += value,
+            't' => return Some([&*host, value].concat()),
             _ => {}
         }
         rest = after;
