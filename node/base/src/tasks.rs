@@ -2,7 +2,7 @@
 //!
 //! A task that must run until it is stopped has a name. If it returns or panics earlier, its node's [`Supervisor`] reports that.
 
-use std::{any::Any, collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc};
+use std::{any::Any, collections::BTreeMap, panic::AssertUnwindSafe, pin::Pin, sync::Arc};
 
 use futures_util::{
     FutureExt,
@@ -104,6 +104,16 @@ pub fn named(
             stops.push(stop);
         }
     }))
+}
+
+/// Boxes a large future without copying it.
+///
+/// `Box::pin` makes a future on the stack and copies all of it, although only its arguments are set before the first poll. This
+/// function allocates first, so the compiler writes just those.
+#[inline(always)]
+pub fn pin_in_place<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
+    let place = Box::new_uninit();
+    Box::into_pin(Box::write(place, make()))
 }
 
 fn until(stop: &CancellationToken, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {

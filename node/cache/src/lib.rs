@@ -15,7 +15,6 @@ mod futility;
 mod gate;
 mod got;
 mod hit;
-mod in_place;
 pub mod lookup;
 mod mesh;
 mod metrics;

@@ -25,13 +25,14 @@ use super::{
     whereabouts::Whereabouts,
 };
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Method, uri::Authority};
 use parking_lot::Mutex;
 use rand::Rng;
 use starling_base::{
     handler::{CDN_ID, is_grpc},
     listen,
-    tasks::Tasks,
+    tasks::{Tasks, pin_in_place},
 };
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -162,14 +163,16 @@ impl Pool {
 
     /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
     /// the future cancels the request.
-    #[starling_base::boxed]
-    pub async fn send(&self, mut request: Box<Request>) -> Result<Response, FetchError> {
+    pub fn send<'pool: 'sent, 'sent>(
+        &'pool self,
+        mut request: Box<Request>,
+    ) -> BoxFuture<'sent, Result<Response, FetchError>> {
         let kept = request.headers.take(crate::redirects::KEEP);
         let may_follow =
             || matches!(request.method, Method::GET | Method::HEAD) && request.body_bytes == Some(0);
         match &self.0.redirects {
-            Some(redirects) if may_follow() => Box::pin(redirects.fetch(self, request, kept)).await,
-            _ => self.send_once(request).await,
+            Some(redirects) if may_follow() => Box::pin(redirects.fetch(self, request, kept)),
+            _ => pin_in_place(|| self.send_once(request)),
         }
     }
 

@@ -8,7 +8,7 @@ mod released;
 use std::{future::Future, net::SocketAddr, time::Instant};
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use starling_proto::{
@@ -24,6 +24,7 @@ pub use self::{
     body::{BodyError, ClientBody, FileStream, OnResponseEnd},
     maps::{ClientHead, ClientRequest, ClientResponse},
 };
+use crate::tasks::pin_in_place;
 pub use crate::tunnel::Tunnel;
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -105,7 +106,7 @@ impl Begun {
     pub fn later<F: Future<Output = Response> + Send + 'static>(
         resume: impl FnOnce(RequestBody, mpsc::Sender<Interim>) -> F + Send + 'static,
     ) -> Self {
-        Self::Waits(Box::new(|body, interim| resume(body, interim).boxed()))
+        Self::Waits(Box::new(|body, interim| pin_in_place(|| resume(body, interim))))
     }
 }
 

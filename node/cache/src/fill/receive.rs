@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::StatusCode;
+use starling_base::tasks::pin_in_place;
 use starling_origin::FetchError;
 use starling_outcomes::fetch_history::FetchEnd;
 use starling_proto::{
@@ -23,7 +24,6 @@ use super::{
 use crate::{
     blocks::joining,
     collapse::{FetchOutcome, InFlightFetch, Unstored, UpstreamStatus},
-    in_place::pin_in_place,
     reply::Reply,
     siblings,
     upstream::Upstream,

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use http::{Method, StatusCode, header};
+use starling_base::tasks::pin_in_place;
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
 use starling_outcomes::cause::Cause;
 use starling_proto::{
@@ -26,7 +27,6 @@ use super::{
 use crate::{
     blocks::joining,
     collapse::{FetchOutcome, InFlightFetch, Part, Unstored},
-    in_place::pin_in_place,
     reply::Reply,
     state::Cache,
     upstream::{Upstream, UpstreamRequest},

@@ -4,6 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use futures_util::FutureExt;
 use http::header;
+use starling_base::tasks::pin_in_place;
 use starling_proto::{
     cache::{StoredHead, encoding::Coding},
     purge::Purged,
@@ -18,7 +19,6 @@ use crate::{
     },
     collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
     exchange::Exchange,
-    in_place::pin_in_place,
     reply::{Reply, ReplyBody},
     upstream::Upstream,
 };

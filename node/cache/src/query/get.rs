@@ -3,6 +3,7 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use http::StatusCode;
+use starling_base::tasks::pin_in_place;
 use starling_proto::cache::reuse::FetchReason;
 use starling_service::synthetic::Synthetic;
 
@@ -11,7 +12,6 @@ use crate::{
     ask::{Ask, Want},
     gate::{Departure, Gate},
     got::Got,
-    in_place::pin_in_place,
     state::Cache,
 };
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{FutureExt, future::BoxFuture};
+use starling_base::tasks::pin_in_place;
 use starling_cache::{Errand, Reply, Source, SourceRequest};
 use starling_origin::FetchError;
 use starling_outcomes::upstream_kind::UpstreamKind;
@@ -44,7 +45,7 @@ impl Source for Pipeline {
         if let Some(keyed) = &request.notes.keyed_body {
             keyed_body::restore(keyed, &mut sent);
         }
-        async move {
+        pin_in_place(|| async move {
             let cache = &self.node.cache;
             let mesh = if is_cacheable { cache.mesh.as_ref() } else { None };
             let counters = mesh.map(|mesh| mesh.counters.to(UpstreamKind::Origin));
@@ -58,8 +59,7 @@ impl Source for Pipeline {
                 if fetched.is_ok() { counters.answered.increment() } else { counters.failed.increment() }
             }
             fetched
-        }
-        .boxed()
+        })
     }
 
     fn forbids_storing(
