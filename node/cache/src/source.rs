@@ -13,8 +13,12 @@ use crate::{ask::Requester, reply::Reply};
 
 /// An origin, a bucket, or whatever else makes the responses of a service. It may ask the cache itself.
 pub trait Source: Send + Sync {
-    /// The reply has a stamp that was taken before anything was read for it (guarantee P1).
-    fn produce<'a>(self: Arc<Self>, asked: SourceRequest<'a>) -> BoxFuture<'a, Result<Reply, FetchError>>;
+    /// The reply has a stamp that was taken before anything was read for it (guarantee P1). It is boxed, because
+    /// each future on its way would copy it.
+    fn produce<'a>(
+        self: Arc<Self>,
+        asked: SourceRequest<'a>,
+    ) -> BoxFuture<'a, Result<Box<Reply>, FetchError>>;
 
     /// Whether the operator keeps this response out of the store, although HTTP allows it there.
     fn forbids_storing(

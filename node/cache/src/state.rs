@@ -135,7 +135,7 @@ impl Cache {
     pub(crate) fn ask_source<'a>(
         &self,
         asked: SourceRequest<'a>,
-    ) -> BoxFuture<'a, Result<Reply, FetchError>> {
+    ) -> BoxFuture<'a, Result<Box<Reply>, FetchError>> {
         match self.source.upgrade() {
             Some(source) => source.produce(asked),
             // The node has stopped, and only a task that it has not cancelled is left.

@@ -328,12 +328,12 @@ impl Upstream {
     }
 
     /// Tries the candidates in order. The next call starts with the one that responded, unless it is [skipped](Self::skip).
-    pub async fn ask(&mut self, asked: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
+    pub async fn ask(&mut self, asked: &UpstreamRequest<'_>) -> Result<Box<Reply>, FetchError> {
         if let Some(result) = self.ask_peers(asked).await { result } else { self.ask_origin(asked).await }
     }
 
     /// Tries the candidates before the origin in order. Returns `None` when it is the origin's turn.
-    pub async fn ask_peers(&mut self, asked: &UpstreamRequest<'_>) -> Option<Result<Reply, FetchError>> {
+    pub async fn ask_peers(&mut self, asked: &UpstreamRequest<'_>) -> Option<Result<Box<Reply>, FetchError>> {
         let mesh = &Arc::clone(self.cache.mesh.as_ref()?);
         let mut pauses = PURGE_SPREADS.into_iter();
         while let Some((kind, node)) = self.next_peer() {
@@ -342,7 +342,7 @@ impl Upstream {
             let fetch = PeerFetch { upstream: self, mesh, view: self.view.as_deref()?, asked, kind, node };
             // The box keeps the future of a request to the origin small.
             let failure = match Box::pin(fetch.run()).await {
-                Ok(reply) => return Some(Ok(reply)),
+                Ok(reply) => return Some(Ok(Box::new(reply))),
                 Err(failure) => failure,
             };
             // Skipping this peer would cost an extra origin request.
@@ -399,7 +399,7 @@ impl Upstream {
     pub fn ask_origin<'a>(
         &'a self,
         asked: &UpstreamRequest<'a>,
-    ) -> impl Future<Output = Result<Reply, FetchError>> + use<'a> {
+    ) -> impl Future<Output = Result<Box<Reply>, FetchError>> + use<'a> {
         let asked = self.cache.ask_source(SourceRequest {
             requester: &self.requester,
             service: &self.service,

@@ -30,7 +30,7 @@ impl Node {
         mut request: Box<Request>,
         stamp: Stamp,
         is_cacheable: bool,
-    ) -> Result<Reply, FetchError> {
+    ) -> Result<Box<Reply>, FetchError> {
         let mut page = PageRequest::note(service, &mut request);
         loop {
             let mut reply = self
@@ -43,7 +43,7 @@ impl Node {
                 continue;
             }
             return match page.finish(service, &mut reply) {
-                Some(work) => Box::pin(page.change(service, work, reply)).await,
+                Some(work) => Box::pin(page.change(service, work, *reply)).await.map(Box::new),
                 None => Ok(reply),
             };
         }
@@ -56,7 +56,7 @@ impl Node {
         mut request: Box<Request>,
         mut stamp: Stamp,
         is_cacheable: bool,
-    ) -> Result<Reply, FetchError> {
+    ) -> Result<Box<Reply>, FetchError> {
         let request_ms = self.cache.clock.now_ms();
         let mut tags = Vec::new();
         if !service.settings.tags.is_empty() {
@@ -66,7 +66,7 @@ impl Node {
             && let Some(response) =
                 self.try_bucket(requester, service, &mut request, &mut stamp, &mut tags).boxed().await?
         {
-            return Ok(Reply::of_bucket(response, stamp, request_ms, self.cache.clock.now_ms()));
+            return Ok(Box::new(Reply::of_bucket(response, stamp, request_ms, self.cache.clock.now_ms())));
         }
         service.complete_origin_request(&mut request.headers, is_cacheable);
         let is_head = request.method == Method::HEAD;
@@ -86,7 +86,7 @@ impl Node {
                 response.headers.add(SURROGATE_KEY, tags);
             }
         }
-        Ok(Reply::of_origin(response, stamp, request_ms, &self.cache.clock))
+        Ok(Box::new(Reply::of_origin(response, stamp, request_ms, &self.cache.clock)))
     }
 
     /// The bucket's response, unless it is the origin's turn. Either response gets the `stamp` and `tags` that this leaves.

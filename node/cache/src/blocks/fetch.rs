@@ -269,7 +269,7 @@ impl Refill {
                     if let Some(found) = found {
                         self.cache.whereabouts.note(&self.service, object, found);
                     }
-                    return Ok((reply, bytes));
+                    return Ok((*reply, bytes));
                 }
                 Err(error) if !reply.is_of_peer() => error,
                 // The next candidate would ask the same origin.

@@ -112,7 +112,7 @@ impl Fill {
             Err(error) => return Confirmation::Ended(FillResult::of(self.failed(error, Some(old)))),
         };
         reply.asked = Asked::ForAll;
-        self.weigh(reply, &stranger, old, upstream, inflight).await
+        self.weigh(*reply, &stranger, old, upstream, inflight).await
     }
 
     /// Decides what the stranger's response means for `old`.

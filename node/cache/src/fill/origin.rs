@@ -28,7 +28,7 @@ impl Fill {
     ) -> Result<Box<Reply>, FetchError> {
         // The client has asked for just what the cache would, so there is nothing to choose.
         if self.upstream.sent.is_none() && self.part == Part::Whole {
-            return upstream.ask_origin(&request).await.map(Box::new);
+            return upstream.ask_origin(&request).await;
         }
 
         let expected = self.cache.fills.expected.get(&self.key.key).unwrap_or_default();
@@ -47,7 +47,7 @@ impl Fill {
         if as_sent.is_some() {
             reply.asked = Asked::AsSent;
         }
-        Ok(Box::new(reply))
+        Ok(reply)
     }
 
     /// The client's request, if `fetch` asks for something else.

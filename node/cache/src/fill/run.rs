@@ -225,7 +225,7 @@ impl Fill {
         let of_peer = if upstream.goes_straight_to_origin() {
             None
         } else {
-            upstream.to_mut().ask_peers(&request).await.map(|fetched| fetched.map(Box::new))
+            upstream.to_mut().ask_peers(&request).await
         };
         let fetched = match of_peer {
             Some(fetched) => fetched,

@@ -76,7 +76,7 @@ impl Query<'_> {
         reply.asked = Asked::AsSent;
         let now = self.cache.clock.now_ms();
         self.cache.fetches.note(self.ask.key.key, now, FetchEnd::NotStored(reply.status.as_u16(), cause));
-        Step::Unstored(Box::new(reply), uncacheable(reason, Some(cause)))
+        Step::Unstored(reply, uncacheable(reason, Some(cause)))
     }
 }
 

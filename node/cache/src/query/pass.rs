@@ -59,14 +59,14 @@ impl Query<'_> {
         } else if !request.method.is_safe() {
             Box::pin(gate.note_write(self.ask, reply.status, &reply.headers)).await;
             if let Some(head) = self.head_for_get(&reply) {
-                return Box::pin(self.store_post(head, reply, result)).await;
+                return Box::pin(self.store_post(head, *reply, result)).await;
             }
         }
-        Step::Unstored(Box::new(reply), result)
+        Step::Unstored(reply, result)
     }
 
     /// A request that a cache could answer goes through the tiers, and any other straight to the source.
-    async fn send_on(&self, forward: &Forward, body: Option<RequestBody>) -> Result<Reply, FetchError> {
+    async fn send_on(&self, forward: &Forward, body: Option<RequestBody>) -> Result<Box<Reply>, FetchError> {
         let Ask { service, requester, request, bypass, .. } = &*self.ask;
         let interim = self.ask.interim();
         let Some(reason) = bypass else {

@@ -14,7 +14,10 @@ use super::{derive::Derivation, render::render};
 use crate::pipeline::Pipeline;
 
 impl Source for Pipeline {
-    fn produce<'a>(self: Arc<Self>, asked: SourceRequest<'a>) -> BoxFuture<'a, Result<Reply, FetchError>> {
+    fn produce<'a>(
+        self: Arc<Self>,
+        asked: SourceRequest<'a>,
+    ) -> BoxFuture<'a, Result<Box<Reply>, FetchError>> {
         let SourceRequest { requester, service, request, forward, interim, errand } = asked;
         let bypass = if let Errand::Bypass(reason, _) = errand { Some(reason) } else { None };
         // A delta is made only from what all visitors may have, but a private image still needs its size.
@@ -23,12 +26,13 @@ impl Source for Pipeline {
         {
             let derived = async move {
                 let derivation = Derivation { pipeline: &self, service, requester, request, forward, bypass };
-                derivation.answer(recipe).await
+                derivation.answer(recipe).await.map(Box::new)
             };
             return derived.boxed();
         }
         if request.notes.is_rendered() && bypass.is_none() {
-            return async move { render(&self, requester, service, request, forward).await }.boxed();
+            return async move { render(&self, requester, service, request, forward).await.map(Box::new) }
+                .boxed();
         }
 
         let is_cacheable = matches!(errand, Errand::Cacheable(_));
