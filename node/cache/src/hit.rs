@@ -8,6 +8,7 @@
 
 use std::{ops::Range, sync::Arc};
 
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use starling_base::handler::ClientBody;
 use starling_outcomes::cache_result::{CacheResult, Outcome};
@@ -21,7 +22,7 @@ use starling_proto::{
     },
     purge::{Purged, Subject},
 };
-use starling_store::{Body, CachedHead, HotHead, Object, Packed, Variants};
+use starling_store::{Body, CachedHead, HotBody, HotHead, Object, Packed, Variants};
 
 use crate::{
     delivery::{Delivery, client_fields},
@@ -74,7 +75,7 @@ impl Exchange<'_> {
             }
         };
 
-        let hit = self.of_held(held, hot.as_deref(), trust, self.cache.clock.now_ms()).ok()?;
+        let hit = self.hit(held, hot.as_deref(), trust, self.cache.clock.now_ms()).ok()?;
         if hot.is_some() {
             store.count_hit(held);
         } else {
@@ -90,19 +91,14 @@ impl Exchange<'_> {
         let trust = self.cache.trust(self.service);
         let result = self.cache.hit();
         let held = find()?;
-        let hit = self.hit(&held, trust, self.cache.clock.now_ms()).ok()?;
+        let hit = self.hit(&held, None, trust, self.cache.clock.now_ms()).ok()?;
         self.cache.store.count_hit_of(&self.key.key, &held);
         Some(Delivery { result, ..hit.response })
     }
 
-    #[inline]
-    pub fn hit<'h>(&self, held: &'h CachedHead, trust: Trust, now: UnixMs) -> Result<Hit<'h>, Declined> {
-        self.of_held(held, None, trust, now)
-    }
-
     /// `hot` is this core's handle to `held`, if it has one.
     #[inline]
-    fn of_held<'h>(
+    pub fn hit<'h>(
         &self,
         held: &'h CachedHead,
         hot: Option<&HotHead>,
@@ -146,12 +142,13 @@ impl Exchange<'_> {
             return Err(Declined::Other);
         }
 
-        let body = hot.and_then(|hot| hot.body(packed.body_id())).cloned().unwrap_or_else(|| packed.body());
+        let hot_body = hot.and_then(|hot| hot.body(packed.body_id()));
+        let body = hot_body.and_then(|hot| hot.pieces.first()).cloned().unwrap_or_else(|| packed.body());
         let total = body.len() as u64;
         let mut response = Delivery::stored(&head.times, fields, CacheResult::new(Outcome::Hit), now);
         let stored = Stored { head: &head.times, total: Some(total), body: None };
         let find_sibling = |wish| {
-            self.count_text(wish, &head.times, packed.body_id(), now);
+            self.count_text(wish, &head.times, packed.body_id(), hot_body, now);
             self.without_sibling(wish)
         };
         match self.select(&mut response, stored, Form::Client, now, find_sibling)?.content {
@@ -173,10 +170,13 @@ impl Exchange<'_> {
         now: UnixMs,
     ) -> Result<Hit<'v>, Declined> {
         let store = &self.cache.store;
+        let hot_body = |body: &Body| hot.and_then(|hot| hot.body(body.id()));
+        // A handle has only whole bodies, and asking a long body takes its lock.
+        let is_whole = |body: &Body| hot.is_some() || body.is_whole();
         let is_servable = |object: &&Arc<Object>| {
             let purged = store.purged(object).max(self.object_invalidated(object));
             self.may_serve(&object.head, purged, trust, now)
-                && object.body.is_whole()
+                && is_whole(&object.body)
                 && self.coding_to_undo(&object.head.headers).is_none()
         };
         let stored = self.choose(variants).filter(is_servable).ok_or(Declined::Other)?;
@@ -191,33 +191,52 @@ impl Exchange<'_> {
             // Most hits get the best form, and need no second search for it.
             let gets_best = smallest.is_some_and(|sibling| siblings::is_best(sibling));
             if !gets_best && !siblings::has_best(variants, stored) {
-                self.count_text(wish, &stored.head, stored.body.id(), now);
+                self.count_text(wish, &stored.head, stored.body.id(), hot_body(&stored.body), now);
             }
             match smallest {
-                Some(sibling) if sibling.body.is_whole() => Ok(Some(&**sibling)),
+                Some(sibling) if is_whole(&sibling.body) => Ok(Some(&**sibling)),
                 Some(_) => Err(Declined::Other),
                 None => self.without_sibling(wish),
             }
         };
+        let source = match hot_body(&stored.body) {
+            Some(hot) => Stored { head: &stored.head, total: Some(hot.total), body: Some(&stored.body) },
+            None => Stored::of(stored),
+        };
         let Chosen { sibling, content } =
-            self.select(&mut response, Stored::of(stored), Form::Client, now, find_sibling)?;
+            self.select(&mut response, source, Form::Client, now, find_sibling)?;
 
         let body = &sibling.unwrap_or(stored).body;
         match content {
             Content::None => {}
             Content::Part(part) => {
-                let file = if self.request.takes_file { store.part_as_file(body, &part) } else { None };
-                response.body = match (file, hot.and_then(|hot| hot.body(body.id()))) {
-                    (Some(file), _) => ClientBody::file_part(file, part),
-                    (None, Some(whole)) => {
-                        ClientBody::full(whole.slice(part.start as usize..part.end as usize))
-                    }
-                    (None, None) => from_memory(body, part).ok_or(Declined::Other)?,
-                };
+                response.body = self.part_of(body, hot_body(body), part).ok_or(Declined::Other)?;
             }
             Content::Parts(_) => return Err(Declined::Other),
         }
         Ok(Hit::new(response, &stored.head, Some(stored), now))
+    }
+
+    fn part_of(&self, body: &Body, hot: Option<&HotBody>, part: Range<u64>) -> Option<ClientBody> {
+        if self.request.takes_file {
+            let file = match hot {
+                Some(hot) => self.cache.store.hot_part_as_file(hot, body, &part),
+                None => self.cache.store.part_as_file(body, &part),
+            };
+            if let Some(file) = file {
+                return Some(ClientBody::file_part(file, part));
+            }
+        }
+
+        let Some(hot) = hot else { return from_memory(body, part) };
+        match &hot.pieces[..] {
+            [whole] => Some(ClientBody::full(whole.slice(part.start as usize..part.end as usize))),
+            pieces if part == (0..hot.total) && hot.total <= PART_BYTES_MAX => {
+                hot.count_read(body, part);
+                Some(from_pieces(pieces.to_vec(), hot.total))
+            }
+            _ => from_memory(body, part),
+        }
     }
 
     fn without_sibling<'o>(&self, wish: Wish) -> Result<Option<&'o Object>, Declined> {
@@ -225,15 +244,11 @@ impl Exchange<'_> {
     }
 
     /// Counts a hit of a text that lacks its best form, if the client would take that.
-    fn count_text(&self, wish: Wish, head: &StoredHead, body_id: u64, now: UnixMs) {
+    fn count_text(&self, wish: Wish, head: &StoredHead, body_id: u64, hot: Option<&HotBody>, now: UnixMs) {
         if wish.takes(Coding::Brotli) {
             let bytes_max = self.service.settings.compression.bytes_max;
-            self.cache.recompression.count_hit(Text {
-                key: self.key.key,
-                body_id,
-                ttl_ms: head.ttl_ms(now),
-                bytes_max,
-            });
+            let text = Text { key: self.key.key, body_id, ttl_ms: head.ttl_ms(now), bytes_max };
+            self.cache.recompression.count_hit(text, hot);
         }
     }
 
@@ -267,10 +282,14 @@ pub fn from_memory(body: &Body, part: Range<u64>) -> Option<ClientBody> {
     if bytes > PART_BYTES_MAX {
         return None;
     }
-    let mut pieces = body.pieces_in_memory(part.clone())?;
+    let pieces = body.pieces_in_memory(part.clone())?;
     body.count_read(part);
-    Some(match pieces.len() {
+    Some(from_pieces(pieces, bytes))
+}
+
+fn from_pieces(mut pieces: Vec<Bytes>, bytes: u64) -> ClientBody {
+    match pieces.len() {
         0 | 1 => ClientBody::full(pieces.pop().unwrap_or_default()),
         _ => ClientBody::stream(stream::iter(pieces).map(Ok).boxed(), Some(bytes)),
-    })
+    }
 }

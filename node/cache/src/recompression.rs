@@ -2,7 +2,10 @@
 //!
 //! One text is compressed at a time. A text that finds the queue full starts to count its hits again, so the most popular get in first.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use brotli::enc::BrotliEncoderParams;
 use bytes::Bytes;
@@ -16,7 +19,7 @@ use starling_proto::{
     Key,
     cache::encoding::{self, Coding},
 };
-use starling_store::{Object, Store};
+use starling_store::{HotBody, Object, Store};
 use tokio::{
     sync::{Mutex, Semaphore},
     time::{Instant, sleep_until},
@@ -95,8 +98,9 @@ impl Recompression {
         })
     }
 
-    pub(crate) fn count_hit(self: &Arc<Self>, text: Text) {
-        if text.ttl_ms < TTL_MS_MIN {
+    /// `hot` is this core's handle to the text. If the work is deferred, the core counts again once that handle has ended.
+    pub(crate) fn count_hit(self: &Arc<Self>, text: Text, hot: Option<&HotBody>) {
+        if text.ttl_ms < TTL_MS_MIN || hot.is_some_and(|hot| hot.is_taken_for_recompression.load(Relaxed)) {
             return;
         }
         match self.demand.get(&text.body_id).unwrap_or(Demand::Hits(0)) {
@@ -104,7 +108,11 @@ impl Recompression {
                 self.demand.insert(text.body_id, Demand::Hits(hits + 1))
             }
             Demand::Hits(_) => self.queue(text),
-            Demand::Taken => {}
+            Demand::Taken => {
+                if let Some(hot) = hot {
+                    hot.is_taken_for_recompression.store(true, Relaxed);
+                }
+            }
         }
     }
 

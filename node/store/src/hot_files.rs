@@ -56,9 +56,13 @@ impl HotFiles {
         Self { tiers, files: RwLock::default() }
     }
 
+    pub fn is_worth_a_file(part: &Range<u64>) -> bool {
+        part.end - part.start >= PART_BYTES_MIN
+    }
+
     /// Counts a request for a part of a whole body, and returns a copy that holds the part, if it has or deserves one.
     pub fn get(&self, body: &Body, part: &Range<u64>) -> Option<Arc<File>> {
-        if part.end - part.start < PART_BYTES_MIN {
+        if !Self::is_worth_a_file(part) {
             return None;
         }
         if body.count_request().is_multiple_of(REQUESTS_PER_TRY) {

@@ -6,15 +6,18 @@
 //!
 //! Invariants:
 //! - A handle serves only while its entry is in the memory tier, and each hit checks the purges.
+//! - A handle holds all bytes of its bodies, so it needs no disk.
 //! - The tier does not see these hits, so it evicts no entry that has a handle.
 //! - Popularity does not see them either. The earlier hits gave the key the top score, and a handle ends when scores fade.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use starling_base::per_core::{KeyMap, PerCore};
 use starling_proto::{
@@ -22,15 +25,20 @@ use starling_proto::{
     cache::{encoding::Coding, storing::StoredHead},
 };
 
-use super::{memory::CachedHead, packed::PackedHead, tiers::Tiers};
+use super::{
+    hot_body::{HITS_MIN, HotBody},
+    memory::CachedHead,
+    packed::PackedHead,
+    tiers::Tiers,
+};
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// More hits than eviction and popularity can tell apart.
-pub(super) const HITS_MIN: u32 = 32;
 /// The keys that a core counts in a period. One with a large share of the hits is nearly always among them.
 const KEYS_MAX: usize = 200;
-/// The entries of all handles together weigh at most the memory budget divided by this.
+/// The pinned entries weigh at most the memory budget divided by this, and so do the handles themselves.
 const BUDGET_DIVISOR: u64 = 16;
+/// A handle takes about this much for each piece of a body.
+const PIECE_BYTES: u64 = 256;
 
 /// One core's handle to an entry of the memory tier.
 pub struct HotHead {
@@ -39,8 +47,11 @@ pub struct HotHead {
     pub client_fields: OnceLock<FieldList>,
     /// `None` unless the entry is packed.
     decoded: Option<Decoded>,
-    /// Each body's id, and its bytes behind a reference count of this core.
-    bodies: Vec<(u64, Bytes)>,
+    bodies: Vec<HotBody>,
+    /// The weight of the entry and its slices. All handles to one entry agree on it.
+    entry_bytes: u64,
+    /// The first handle to an entry adds `entry_bytes` to this, and the last one subtracts them.
+    pinned_bytes: Arc<AtomicU64>,
     fading_ticks: u32,
 }
 
@@ -51,14 +62,14 @@ struct Decoded {
 }
 
 impl HotHead {
-    /// `None` if a body is not a single buffer.
-    fn new(held: CachedHead, fading_ticks: u32) -> Option<Self> {
+    /// `None` if a body is too long, or not all in memory.
+    fn new(held: CachedHead, tiers: &Tiers, pinned_bytes: &Arc<AtomicU64>) -> Option<Self> {
         let mut bodies = Vec::new();
         let mut decoded = None;
         match &held {
             CachedHead::Packed(packed) => {
                 let head = packed.head();
-                bodies.push((packed.body_id(), packed.body()));
+                bodies.push(HotBody::of_buffer(packed.body_id(), packed.body()));
                 decoded = Some(Decoded {
                     key_text: head.key_text.into(),
                     head: head.unpack(Vec::new()),
@@ -67,12 +78,36 @@ impl HotHead {
             }
             CachedHead::Ready(variants) => {
                 for object in &variants.objects {
-                    bodies.push((object.body.id(), Bytes::from_owner(object.body.inline()?)));
+                    bodies.push(HotBody::of(&object.body, tiers)?);
                 }
             }
         }
-        held.residence().pin();
-        Some(Self { held, client_fields: OnceLock::new(), decoded, bodies, fading_ticks })
+
+        let slice_bytes = u64::from(tiers.settings.slice_bytes);
+        let long_bodies = bodies.iter().map(|body| body.total).filter(|total| *total > slice_bytes);
+        let entry_bytes = held.weight() + long_bodies.sum::<u64>();
+        if held.residence().pin() {
+            pinned_bytes.fetch_add(entry_bytes, Relaxed);
+        }
+        Some(Self {
+            held,
+            client_fields: OnceLock::new(),
+            decoded,
+            bodies,
+            entry_bytes,
+            pinned_bytes: Arc::clone(pinned_bytes),
+            fading_ticks: tiers.popularity.fading_ticks(),
+        })
+    }
+
+    /// The memory that the handle takes beside its entry, roughly.
+    fn own_bytes(&self) -> u64 {
+        match &self.held {
+            CachedHead::Packed(packed) => PIECE_BYTES + 2 * (packed.weight() - packed.body_bytes()),
+            CachedHead::Ready(_) => {
+                self.bodies.iter().map(|body| body.pieces.len() as u64 * PIECE_BYTES).sum()
+            }
+        }
     }
 
     /// The head of a packed object, without the work of decoding it.
@@ -82,16 +117,18 @@ impl HotHead {
         Some(PackedHead::new(key_text, head, *coding))
     }
 
-    /// The bytes of the entry's body with this id.
+    /// The entry's body with this id.
     #[inline]
-    pub fn body(&self, id: u64) -> Option<&Bytes> {
-        self.bodies.iter().find(|(known, _)| *known == id).map(|(_, bytes)| bytes)
+    pub fn body(&self, id: u64) -> Option<&HotBody> {
+        self.bodies.iter().find(|body| body.id == id)
     }
 }
 
 impl Drop for HotHead {
     fn drop(&mut self) {
-        self.held.residence().unpin();
+        if self.held.residence().unpin() {
+            self.pinned_bytes.fetch_sub(self.entry_bytes, Relaxed);
+        }
     }
 }
 
@@ -99,12 +136,14 @@ pub(super) struct HotHeads {
     tiers: Arc<Tiers>,
     tables: PerCore<Mutex<Table>>,
     table_bytes_max: u64,
+    /// Each entry counts once, however many cores serve it.
+    pinned_bytes: Arc<AtomicU64>,
 }
 
 #[derive(Default)]
 struct Table {
     keys: KeyMap<Heat>,
-    /// The weight of the entries that have handles here.
+    /// The memory that the handles here take beside their entries.
     bytes: u64,
 }
 
@@ -117,7 +156,7 @@ impl HotHeads {
     pub fn new(tiers: Arc<Tiers>) -> Self {
         let tables = PerCore::new(Mutex::<Table>::default);
         let table_bytes_max = tiers.settings.memory_bytes_max / BUDGET_DIVISOR / tables.iter().count() as u64;
-        Self { tiers, tables, table_bytes_max }
+        Self { tiers, tables, table_bytes_max, pinned_bytes: Arc::default() }
     }
 
     /// This core's handle for `key`, if the memory tier would return the same entry.
@@ -131,7 +170,7 @@ impl HotHeads {
             return Some(Arc::clone(hot));
         }
 
-        let bytes = hot.held.weight();
+        let bytes = hot.own_bytes();
         table.bytes -= bytes;
         table.keys.insert(*key, Heat::Hits(0));
         None
@@ -148,10 +187,12 @@ impl HotHeads {
             Some(heat) => {
                 *heat = Heat::Hits(0);
                 if let Some(held) = self.tiers.memory.peek_head(key)
-                    && *bytes + held.weight() <= self.table_bytes_max
-                    && let Some(hot) = HotHead::new(held, self.tiers.popularity.fading_ticks())
+                    && let Some(hot) = HotHead::new(held, &self.tiers, &self.pinned_bytes)
+                    && *bytes + hot.own_bytes() <= self.table_bytes_max
+                    && self.pinned_bytes.load(Relaxed)
+                        <= self.tiers.settings.memory_bytes_max / BUDGET_DIVISOR
                 {
-                    *bytes += hot.held.weight();
+                    *bytes += hot.own_bytes();
                     *heat = Heat::Hot(Arc::new(hot));
                 }
             }

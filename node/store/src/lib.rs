@@ -31,6 +31,7 @@ mod codec;
 mod disk;
 mod errors;
 pub mod eviction;
+mod hot_body;
 mod hot_files;
 mod hot_heads;
 mod index;
@@ -91,6 +92,8 @@ pub use codec::CodecError;
 #[doc(hidden)]
 pub use disk::{segment_bytes, usable_bytes};
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
+#[doc(hidden)]
+pub use hot_body::HotBody;
 #[doc(hidden)]
 pub use hot_heads::HotHead;
 pub use inspect::{InspectError, StoredCopy};
@@ -253,6 +256,14 @@ impl Store {
     /// The same for all of the body.
     pub fn as_file(&self, body: &Body) -> Option<Arc<File>> {
         self.part_as_file(body, &(0..body.total()?))
+    }
+
+    /// [`part_as_file`](Self::part_as_file) through this core's handle to `body`.
+    #[doc(hidden)]
+    pub fn hot_part_as_file(&self, hot: &HotBody, body: &Body, part: &Range<u64>) -> Option<Arc<File>> {
+        let file = hot.file(&self.0.files, body, part)?;
+        hot.count_read(body, part.clone());
+        Some(file)
     }
 
     /// Counts a request that memory could not serve, and that has not searched the disk.

@@ -27,15 +27,18 @@ const ENTRY_BYTES: u64 = 112;
 
 /// The bytes of one slice. Readers, the memory tier and the disk writer share one allocation.
 #[derive(Debug)]
-pub(super) struct SliceBuf(Box<[u8]>);
+pub(super) struct SliceBuf {
+    bytes: Box<[u8]>,
+    pub residence: Residence,
+}
 
 impl SliceBuf {
     pub fn new(bytes: Vec<u8>) -> Arc<Self> {
-        Arc::new(Self(bytes.into_boxed_slice()))
+        Arc::new(Self { bytes: bytes.into_boxed_slice(), residence: Residence::default() })
     }
 
     pub fn as_slice(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 
     /// The bytes, as a handle that keeps the slice alive.
@@ -48,7 +51,7 @@ struct Shared(Arc<SliceBuf>);
 
 impl AsRef<[u8]> for Shared {
     fn as_ref(&self) -> &[u8] {
-        &self.0.0
+        &self.0.bytes
     }
 }
 
@@ -103,7 +106,7 @@ impl Cached for Entry {
         ENTRY_BYTES
             + match self {
                 Self::Head(held) => held.weight(),
-                Self::Slice(slice) => slice.0.len() as u64 + 64,
+                Self::Slice(slice) => slice.bytes.len() as u64 + 64,
             }
     }
 
@@ -113,7 +116,7 @@ impl Cached for Entry {
                 variants.residence.is_pinned() || variants.objects.iter().any(|object| object.is_pinned())
             }
             Self::Head(CachedHead::Packed(packed)) => packed.residence.is_pinned(),
-            Self::Slice(_) => false,
+            Self::Slice(slice) => slice.residence.is_pinned(),
         }
     }
 
@@ -226,6 +229,11 @@ impl Memory {
     /// A slice; counts as a use.
     pub fn slice(&self, body: u64, start: u64) -> Option<Arc<SliceBuf>> {
         self.cache.get(&MemKey::Slice(body, start)).and_then(Entry::into_slice)
+    }
+
+    /// A slice; does not count as a use.
+    pub fn peek_slice(&self, body: u64, start: u64) -> Option<Arc<SliceBuf>> {
+        self.cache.peek(&MemKey::Slice(body, start)).and_then(Entry::into_slice)
     }
 
     /// Whether a slice is here; does not count as a use.

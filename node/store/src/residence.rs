@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{
     AtomicBool, AtomicU32,
-    Ordering::{Acquire, Relaxed, Release},
+    Ordering::{AcqRel, Acquire, Relaxed, Release},
 };
 
-/// The stay of one head in the memory tier. Hits only read it.
+/// The stay of one entry in the memory tier. Hits only read it.
 #[derive(Debug, Default)]
 pub(super) struct Residence {
     has_ended: AtomicBool,
@@ -22,13 +22,14 @@ impl Residence {
         self.has_ended.load(Acquire)
     }
 
-    /// Prevents eviction, but neither replacement nor removal.
-    pub fn pin(&self) {
-        self.pins.fetch_add(1, Relaxed);
+    /// Prevents eviction, but neither replacement nor removal. Returns whether this is the first pin.
+    pub fn pin(&self) -> bool {
+        self.pins.fetch_add(1, AcqRel) == 0
     }
 
-    pub fn unpin(&self) {
-        self.pins.fetch_sub(1, Relaxed);
+    /// Returns whether this was the last pin.
+    pub fn unpin(&self) -> bool {
+        self.pins.fetch_sub(1, AcqRel) == 1
     }
 
     pub fn is_pinned(&self) -> bool {

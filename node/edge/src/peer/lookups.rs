@@ -161,28 +161,39 @@ async fn find(
     let Routed { service, key, action: Action::Cache } = &routed else { return None };
 
     let trust = node.cache.trust(service);
-    let held = match node.cache.store.held(&key.key) {
-        Some(held) => held,
-        None if !reads_disk || node.cache.store.is_in_memory(&key.key) => return None,
-        None => {
-            // Like a fetch, a read counts towards the node's load and its limit.
-            let _work = Work::begin(pipeline).ok()?;
-            Box::pin(node.cache.store.load(&key.key)).await?
-        }
+    let hot = node.cache.store.hot(&key.key);
+    let shared;
+    let held = if let Some(hot) = &hot {
+        &hot.held
+    } else {
+        shared = match node.cache.store.held(&key.key) {
+            Some(held) => held,
+            None if !reads_disk || node.cache.store.is_in_memory(&key.key) => return None,
+            None => {
+                // Like a fetch, a read counts towards the node's load and its limit.
+                let _work = Work::begin(pipeline).ok()?;
+                Box::pin(node.cache.store.load(&key.key)).await?
+            }
+        };
+        &shared
     };
     let now = node.cache.clock.now_ms();
-    let mut hit =
-        match (Exchange { cache: &node.cache, service, request: &request, key }).hit(&held, trust, now) {
-            Ok(hit) if hit.response.status == StatusCode::OK => hit,
-            Err(Declined::Uncompressed) => {
-                let requester = Requester { hop: Hop::Owner, ..Requester::client(0, None) };
-                let ask = Ask::new(routed, request, requester, Want::Nothing);
-                node.cache.background.spawn(Arc::clone(&node.cache).compress(ask));
-                return None;
-            }
-            _ => return None,
-        };
-    let (stamp, tags) = match &held {
+    let mut hit = match (Exchange { cache: &node.cache, service, request: &request, key }).hit(
+        held,
+        hot.as_deref(),
+        trust,
+        now,
+    ) {
+        Ok(hit) if hit.response.status == StatusCode::OK => hit,
+        Err(Declined::Uncompressed) => {
+            let requester = Requester { hop: Hop::Owner, ..Requester::client(0, None) };
+            let ask = Ask::new(routed, request, requester, Want::Nothing);
+            node.cache.background.spawn(Arc::clone(&node.cache).compress(ask));
+            return None;
+        }
+        _ => return None,
+    };
+    let (stamp, tags) = match held {
         CachedHead::Packed(packed) => packed.stamp_and_tags(),
         CachedHead::Ready(_) => hit.variant.map(|object| (&object.stamp, object.head.tags.clone()))?,
     };
@@ -196,7 +207,11 @@ async fn find(
         ttl_ms: hit.ttl_ms.try_into().ok()?,
         asked_ago_ms: now.saturating_sub(hit.request_ms),
     };
-    node.cache.store.count_hit_of(&key.key, &held);
+    if hot.is_some() {
+        node.cache.store.count_hit(held);
+    } else {
+        node.cache.store.count_hit_of(&key.key, held);
+    }
     let counters = &node.request_log.counters().peers;
     counters.hits.increment();
     counters.body_bytes.add(found.body.len() as u64);
