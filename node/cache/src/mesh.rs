@@ -202,15 +202,9 @@ impl Mesh {
         if self.popularity.estimate(key) < self.requests_for_copy().saturating_mul(2) {
             self.popularity.touch(key);
         } else {
-            self.count_hit(key);
+            // This touches only this core's memory, and takes effect with the next heartbeat.
+            self.deferred.local().lock().add(*key);
         }
-    }
-
-    /// Counts a client's request that decides about no copy. It touches only this core's memory, and takes effect with
-    /// the next heartbeat.
-    #[inline]
-    pub fn count_hit(&self, key: &Key) {
-        self.deferred.local().lock().add(*key);
     }
 
     fn merge_deferred(&self) {

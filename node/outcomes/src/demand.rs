@@ -5,14 +5,17 @@
 
 use std::{
     sync::{
-        Arc, OnceLock,
+        Arc, LazyLock, OnceLock,
         atomic::{AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use starling_base::per_core::{KeyMap, PerCore};
+use starling_base::{
+    machine::cores,
+    per_core::{KeyMap, PerCore},
+};
 use starling_proto::{Key, UnixMs, cache::StoredHead};
 
 use crate::sampling::random;
@@ -30,7 +33,8 @@ const SAMPLES_MIN: f64 = 4.0;
 const IDLE_TICKS_MAX: u32 = 8;
 /// A core drops further samples until the next tick.
 const SAMPLES_MAX: usize = 16_384;
-const KEYS_MAX: usize = 16_384;
+/// Each core adds its own samples, so the table grows with them.
+static KEYS_MAX: LazyLock<usize> = LazyLock::new(|| 2_048 * cores().max(8));
 const POPULAR_MAX: usize = 1_024;
 /// A shorter lifetime would be cut by too much.
 const REFRESHED_LIFETIME_MIN_MS: u64 = 5_000;
@@ -181,7 +185,7 @@ impl<T> Core<T> {
 
 impl<T> Table<T> {
     fn count(&mut self, key: Key, weight: u32) {
-        if self.keys.len() >= KEYS_MAX && !self.keys.contains_key(&key) {
+        if self.keys.len() >= *KEYS_MAX && !self.keys.contains_key(&key) {
             return;
         }
         let new = || Rate { per_s: 0.0, samples: 0.0, idle_ticks: 0, example: None };
