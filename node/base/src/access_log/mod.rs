@@ -197,25 +197,25 @@ impl Collector for AccessLog {
     }
 }
 
-/// Picks an exact share of the items of each core, evenly spread.
+/// Picks an exact share of a sequence, evenly spread.
 #[derive(Default)]
 pub struct Sampler {
     percent: u64,
-    /// `None` if it takes all or nothing.
-    seen: Option<PerCore<AtomicU64>>,
+    seen: AtomicU64,
 }
 
 impl Sampler {
     /// A sampler that takes `percent` of every hundred.
     pub fn new(percent: u32) -> Self {
-        let seen = (1..100).contains(&percent).then(|| PerCore::new(AtomicU64::default));
-        Self { percent: percent.into(), seen }
+        Self { percent: percent.into(), seen: AtomicU64::new(0) }
     }
 
     /// Whether the next item belongs to the sample.
     pub fn takes_next(&self) -> bool {
-        let Some(seen) = &self.seen else { return self.percent > 0 };
-        let n = seen.local().fetch_add(1, Relaxed) % 100;
+        if self.percent >= 100 {
+            return true;
+        }
+        let n = self.seen.fetch_add(1, Relaxed) % 100;
         n * self.percent / 100 != (n + 1) * self.percent / 100
     }
 }
