@@ -18,6 +18,10 @@ use crate::{client::Client, respond::Abort};
 
 /// A stream writes this much in one turn, if others wait.
 const TURN_BYTES: usize = 16 << 10;
+/// For each step by which its urgency exceeds the default, a response may go this much further beyond the window. It would
+/// otherwise share the link with the less urgent bytes that fill the window.
+const URGENCY_STEP_BYTES: u64 = 48 << 10;
+const DEFAULT_URGENCY: u8 = 3;
 
 pub(super) struct Outbox {
     pub scheduler: Scheduler,
@@ -100,9 +104,11 @@ impl Outbox {
             let _ = self.poll_turn(cx, id, usize::MAX);
         }
 
-        let start_bytes = QuicWindow::START_BYTES.saturating_sub(self.written(id).of_stream);
+        let steps = DEFAULT_URGENCY.saturating_sub(self.scheduler.urgency(id));
+        let excess_bytes = QuicWindow::START_BYTES + u64::from(steps) * URGENCY_STEP_BYTES;
+        let start_bytes = excess_bytes.saturating_sub(self.written(id).of_stream);
         if self.has_unsent(id) && start_bytes > 0 && !self.scheduler.is_outranked(id) {
-            self.quic.set_send_window(self.window.bytes() + QuicWindow::START_BYTES);
+            self.quic.set_send_window(self.window.bytes() + excess_bytes);
             let _ = self.poll_turn(cx, id, start_bytes as usize);
             self.quic.set_send_window(self.window.bytes());
         }
