@@ -18,6 +18,7 @@ const QUIET_TIMEOUT_MS = 20_000;
 const SLOW = { rate_mbit: 5, delay_ms: 50, loss_percent: 0 };
 const LOSSY = { ...SLOW, loss_percent: 1 };
 const FAST = { rate_mbit: 50, delay_ms: 10, loss_percent: 0 };
+const FAR = { ...FAST, delay_ms: 50, jitter_ms: 8 };
 
 const TUNED_HOST = { congestion: 'bbr', unsentBytesMax: 16_384 };
 const DEFAULT_HOST = { congestion: 'cubic', unsentBytesMax: 2 ** 32 - 1 };
@@ -30,6 +31,8 @@ export const LINKS = [
   { name: 'lossy-cubic', quality: LOSSY, host: DEFAULT_HOST },
   { name: 'fast-bbr', quality: FAST, host: TUNED_HOST },
   { name: 'fast-cubic', quality: FAST, host: DEFAULT_HOST },
+  { name: 'far-bbr', quality: FAR, host: TUNED_HOST },
+  { name: 'far-cubic', quality: FAR, host: DEFAULT_HOST },
 ];
 
 /**

@@ -25,6 +25,8 @@ use quinn_proto::{
     congestion::{Controller, ControllerFactory, ControllerMetrics, Cubic, CubicConfig},
 };
 
+use crate::flight::{FlightLimit, Sample};
+
 /// This many delivered bytes excuse one lost byte. It is the 2 % that BBRv3 tolerates.
 const DELIVERED_PER_LOST: u64 = 50;
 /// Random losses cluster, so about eight packets are excused beyond that share of a window.
@@ -37,26 +39,37 @@ const GROWTH_DIVISOR: u64 = 4;
 const SMALL_WINDOW_BYTES: u64 = 192_000;
 /// 32 packets, as in Google's QUIC. The ten of RFC 9002 cost a page's style sheet a second round trip.
 const VISITORS_FIRST_WINDOW_BYTES: u64 = 32 * 1_200;
+/// Acknowledgements come in bursts, so a rate needs those of half a round trip, and at least of this time.
+const RATE_INTERVAL_MIN: Duration = Duration::from_millis(25);
 
 /// The argument for `quinn::TransportConfig::congestion_controller_factory`.
 pub fn controller() -> Arc<dyn ControllerFactory + Send + Sync> {
-    Arc::new(Factory(Arc::default()))
+    Arc::new(Factory { config: Arc::default(), limits_flight: false })
 }
 
 /// The same with a larger first window, since most connections of visitors are short. `quinn` spreads it over the round trip.
+/// The window also obeys a [`FlightLimit`].
 #[doc(hidden)]
 pub fn controller_for_visitors() -> Arc<dyn ControllerFactory + Send + Sync> {
     let mut config = CubicConfig::default();
     config.initial_window(VISITORS_FIRST_WINDOW_BYTES);
-    Arc::new(Factory(Arc::new(config)))
+    Arc::new(Factory { config: Arc::new(config), limits_flight: true })
 }
 
-struct Factory(Arc<CubicConfig>);
+struct Factory {
+    config: Arc<CubicConfig>,
+    limits_flight: bool,
+}
 
 impl ControllerFactory for Factory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let cubic = Cubic::new(Arc::clone(&self.0), now, mtu);
-        Box::new(TolerantCubic { cubic, queue: Queue::Empty, excess_loss: 0 })
+        let cubic = Cubic::new(Arc::clone(&self.config), now, mtu);
+        let flight = self.limits_flight.then(|| Flight {
+            limit: FlightLimit::default(),
+            acknowledged_bytes: 0,
+            measured: (now, 0),
+        });
+        Box::new(TolerantCubic { cubic, queue: Queue::Empty, excess_loss: 0, flight })
     }
 }
 
@@ -66,6 +79,30 @@ struct TolerantCubic {
     queue: Queue,
     /// A leaky bucket of lost bytes, which deliveries drain.
     excess_loss: u64,
+    flight: Option<Flight>,
+}
+
+/// Measures a connection for its limit.
+#[derive(Clone)]
+struct Flight {
+    limit: FlightLimit,
+    acknowledged_bytes: u64,
+    /// The time of the last sample, and the bytes that had been acknowledged by then.
+    measured: (Instant, u64),
+}
+
+impl Flight {
+    fn on_ack(&mut self, now: Instant, bytes: u64, rtt: &RttEstimator) {
+        let (since, bytes_before) = self.measured;
+        let elapsed = now.duration_since(since);
+        if elapsed >= RATE_INTERVAL_MIN.max(rtt.min() / 2) {
+            let total_bytes = self.acknowledged_bytes;
+            let rate = ((total_bytes - bytes_before) as f64 / elapsed.as_secs_f64()) as u64;
+            self.limit.observe(Sample { total_bytes, rate, rtt: rtt.get(), rtt_min: rtt.min() }, now);
+            self.measured = (now, total_bytes);
+        }
+        self.acknowledged_bytes += bytes;
+    }
 }
 
 /// What the round trips show of the queue at the bottleneck.
@@ -91,7 +128,12 @@ impl Controller for TolerantCubic {
         let is_slowed = is_late && self.window() > SMALL_WINDOW_BYTES;
         // Cubic uses the number of bytes only in slow start.
         let growth = if is_slowed { bytes / GROWTH_DIVISOR } else { bytes };
-        self.cubic.on_ack(now, sent, growth, app_limited, rtt);
+        if let Some(flight) = &mut self.flight {
+            flight.on_ack(now, bytes, rtt);
+        }
+        // A window that grew while it is not used would flood the link when the limit ends.
+        let is_held_back = self.window() < self.cubic.window();
+        self.cubic.on_ack(now, sent, growth, app_limited || is_held_back, rtt);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
@@ -109,7 +151,8 @@ impl Controller for TolerantCubic {
     }
 
     fn window(&self) -> u64 {
-        self.cubic.window()
+        let limit = self.flight.as_ref().and_then(|flight| flight.limit.bytes());
+        self.cubic.window().min(limit.unwrap_or(u64::MAX))
     }
 
     fn metrics(&self) -> ControllerMetrics {

@@ -8,6 +8,7 @@ pub mod channels;
 pub mod clock;
 pub mod congestion;
 pub mod dns;
+pub mod flight;
 pub mod grant_format;
 pub mod handler;
 pub mod http_client;

@@ -45,11 +45,20 @@ pub struct Info {
     pub unanswered: u8,
     pub since_acknowledgement: Duration,
     pub congestion_window_bytes: u64,
+    /// The written bytes that are not known to have arrived. Each segment counts as a full one.
+    #[doc(hidden)]
+    pub undelivered_bytes: u64,
+    /// The bytes a second that arrived during a recent round trip.
+    #[doc(hidden)]
+    pub delivery_rate: u64,
 }
 
 pub fn info(socket: &TcpStream) -> Option<Info> {
     let words = read_info(socket)?;
     let [_state, _congestion, repetitions, probes] = words[0].to_ne_bytes();
+    let (unacknowledged, selectively_acknowledged, unsent_bytes) = (words[6], words[7], words[36]);
+    let segments_under_way = unacknowledged.saturating_sub(selectively_acknowledged);
+    let delivery_rate = [words[40], words[41]].map(u32::to_ne_bytes);
     Some(Info {
         segment_bytes: words[4],
         stalled: Duration::from_millis(words[11].max(words[14]).into()),
@@ -60,12 +69,14 @@ pub fn info(socket: &TcpStream) -> Option<Info> {
         unanswered: repetitions.max(probes),
         since_acknowledgement: Duration::from_millis(words[14].into()),
         congestion_window_bytes: u64::from(words[20]) * u64::from(words[4]),
+        undelivered_bytes: u64::from(segments_under_way) * u64::from(words[4]) + u64::from(unsent_bytes),
+        delivery_rate: u64::from_ne_bytes(*delivery_rate.as_flattened().first_chunk()?),
     })
 }
 
 /// `None` also where the system returns fewer fields, as QEMU's user mode does.
-fn read_info(socket: &TcpStream) -> Option<[u32; 40]> {
-    let mut words = [0; 40];
+fn read_info(socket: &TcpStream) -> Option<[u32; 42]> {
+    let mut words = [0; 42];
     let wanted = size_of_val(&words) as libc::socklen_t;
     let (start, mut bytes) = (words.as_mut_ptr().cast(), wanted);
     #[expect(unsafe_code, reason = "the wrapper of `nix` panics on a short answer")]

@@ -57,7 +57,11 @@ fn the_forms_of_browsers_mean_what_the_full_parser_says() {
     for start in (0..=10).map(|urgency| format!("u={urgency}")).chain(["i".to_owned()]) {
         for end in ["", ", i", ",i", ", i=?0", ", ", "i"] {
             let value = format!("{start}{end}");
-            assert_eq!(Priority::parse(value.as_bytes()), Priority::parse_dictionary(value.as_bytes()), "{value}");
+            assert_eq!(
+                Priority::parse(value.as_bytes()),
+                Priority::parse_dictionary(value.as_bytes()),
+                "{value}"
+            );
         }
     }
 }

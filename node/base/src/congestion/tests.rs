@@ -78,6 +78,43 @@ fn the_first_window_of_visitors_saves_time_unless_the_link_is_narrow() {
     }
 }
 
+fn visitors_without_limit() -> Algorithm {
+    let mut config = CubicConfig::default();
+    config.initial_window(VISITORS_FIRST_WINDOW_BYTES);
+    Arc::new(Factory { config: Arc::new(config), limits_flight: false })
+}
+
+#[test]
+fn a_page_does_not_flood_a_mobile_link() {
+    let [limited, free] = [controller_for_visitors(), visitors_without_limit()]
+        .map(|algorithm| Path { mbit: 5, ..NARROW }.carry(&[algorithm], 1_000_000));
+    assert!(limited.dropped < 0.01 && free.dropped > 0.05, "{limited:?} against {free:?}");
+}
+
+#[test]
+fn the_limit_on_the_flight_keeps_the_rate_of_pages() {
+    let mut ratios = Vec::new();
+    for (mbit, rtt_ms) in
+        [(2, 300), (5, 100), (10, 40), (20, 100), (20, 300), (100, 20), (100, 100), (1000, 2)]
+    {
+        for (loss, pause_ms) in [(0.0, 0), (0.01, 0), (0.0, 60)] {
+            let path = Path { mbit, rtt_ms, loss, pause_ms, ..NARROW };
+            let [limited, free] = [controller_for_visitors(), visitors_without_limit()]
+                .map(|algorithm| path.carry(&[algorithm], 1_000_000));
+            assert!(limited.rate > 0.85 * free.rate, "{path:?}: {limited:?} against {free:?}");
+            ratios.push(limited.rate / free.rate);
+        }
+    }
+    assert!(ratios.iter().sum::<f64>() > 0.98 * ratios.len() as f64, "{ratios:?}");
+}
+
+#[test]
+fn a_page_keeps_its_share_beside_a_download() {
+    let outcome =
+        Path { mbit: 10, queue_ms: 300, ..NARROW }.carry(&[controller_for_visitors(), cubic()], 3_000_000);
+    assert!(outcome.received[0] > 1_200_000, "{outcome:?}");
+}
+
 #[test]
 fn marks_and_outages_are_never_excused() {
     for (is_persistent, lost_bytes, shrinks) in [(false, 1200, false), (false, 0, true), (true, 1200, true)] {

@@ -5,15 +5,23 @@
 use std::{
     io,
     os::fd::AsFd,
+    pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::SockRef;
-use starling_base::tcp;
+use starling_base::{
+    flight::{self, FlightLimit, Sample},
+    tcp,
+};
 use starling_proto::priority::{Path, TcpBuffers};
-use tokio::{io::Interest, net::TcpStream, time::Instant};
+use tokio::{
+    io::Interest,
+    net::TcpStream,
+    time::{Instant, Sleep, sleep_until},
+};
 
 const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(10);
 /// Linux appends writes to its last unsent buffer until that is this long, whatever `TCP_NOTSENT_LOWAT` says.
@@ -25,6 +33,10 @@ pub(super) struct Pacing {
     measured: Option<(TcpBuffers, Instant)>,
     /// The bytes written since the kernel's queue was last known to be short.
     unchecked_bytes: usize,
+    written_bytes: u64,
+    flight: FlightLimit,
+    /// The next batch waits for this. It waits only once, so a silent client causes no polling.
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl Pacing {
@@ -34,6 +46,7 @@ impl Pacing {
 
     pub fn count_written(&mut self, bytes: usize) {
         self.unchecked_bytes += bytes;
+        self.written_bytes += bytes as u64;
     }
 
     /// Ready when the kernel needs the next batch. `has_backlog` says whether more waits than has been framed.
@@ -47,12 +60,31 @@ impl Pacing {
         if !has_backlog && self.unchecked_bytes < self.buffers().unsent_bytes {
             return Poll::Ready(Ok(()));
         }
-        self.measure(socket);
-        if self.buffers().unsent_bytes <= KERNEL_BUFFER_BYTES {
-            ready!(poll_writable(cx, socket))?;
+        if self.pause.is_none() {
+            self.measure(socket);
+            if self.buffers().unsent_bytes <= KERNEL_BUFFER_BYTES {
+                ready!(poll_writable(cx, socket))?;
+            }
+            self.pause = self.end_of_pause(socket).map(|end| Box::pin(sleep_until(end)));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+            self.pause = None;
         }
         self.unchecked_bytes = 0;
         Poll::Ready(Ok(()))
+    }
+
+    /// When the bytes under way will have fallen to the limit, if they exceed it.
+    fn end_of_pause(&mut self, socket: &TcpStream) -> Option<Instant> {
+        if self.written_bytes < flight::LIMIT_BYTES_MIN || self.flight.has_ended() {
+            return None;
+        }
+        let now = Instant::now();
+        let tcp::Info { delivery_rate: rate, rtt, rtt_min, undelivered_bytes, .. } = tcp::info(socket)?;
+        self.flight.observe(Sample { total_bytes: self.written_bytes, rate, rtt, rtt_min }, now.into_std());
+        // A rate that was measured too low must not hold up the connection for long.
+        Some(now + self.flight.time_to_drain(undelivered_bytes)?.min(rtt / 4))
     }
 
     fn measure(&mut self, socket: &TcpStream) {
@@ -63,7 +95,8 @@ impl Pacing {
         let buffers = match tcp::info(socket) {
             // Some sandboxes report zeros.
             Some(tcp::Info { congestion_window_bytes: bytes @ 1.., rtt, rtt_min, .. }) => {
-                TcpBuffers::of(&Path { congestion_window_bytes: bytes, rtt, rtt_min })
+                let congestion_window_bytes = bytes.min(self.flight.bytes().unwrap_or(u64::MAX));
+                TcpBuffers::of(&Path { congestion_window_bytes, rtt, rtt_min })
             }
             _ => TcpBuffers::LARGEST,
         };

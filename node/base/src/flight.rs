@@ -1,0 +1,118 @@
+//! Keeps the first megabytes of a visitor's connection from flooding the queue before a slow link.
+//!
+//! Congestion control finds a link's rate by sending too much. The full queue then delays urgent responses, and lost packets cost
+//! round trips, just while the browser discovers what it needs to paint. So once a queue has shown, the bytes in flight are limited,
+//! for TCP and QUIC:
+//!
+//! | while | the limit is what arrives in |
+//! | --- | --- |
+//! | the rate is steady | one round trip and a short queue |
+//! | the rate rises | nearly twice that time, since the delay may be jitter |
+//!
+//! The limit ends for good after a page's worth of bytes, on a fast path, and behind a queue of other traffic.
+
+use std::time::{Duration, Instant};
+
+const PAGE_BYTES: u64 = 2 << 20;
+/// The first round trips tell too little of the rate.
+pub const LIMIT_BYTES_MIN: u64 = 64 << 10;
+/// A path that holds more carries a page within a few round trips.
+const LIMIT_BYTES_MAX: u64 = 256 << 10;
+/// Radio links and delayed acknowledgements need a queue of this length.
+const QUEUE_TIME_MIN: Duration = Duration::from_millis(25);
+/// A long queue that outlasts this many round trips is made by other traffic, against which the connection must hold its own.
+const FOREIGN_QUEUE_ROUND_TRIPS: u32 = 3;
+
+/// A measurement of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    /// The bytes that the connection has carried so far.
+    pub total_bytes: u64,
+    /// The bytes a second that have arrived recently.
+    pub rate: u64,
+    pub rtt: Duration,
+    pub rtt_min: Duration,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct FlightLimit {
+    bytes: Option<u64>,
+    rate_max: u64,
+    /// When the rate last rose by an eighth, and to what.
+    last_rise: Option<(Instant, u64)>,
+    has_met_queue: bool,
+    long_queue_since: Option<Instant>,
+    has_ended: bool,
+}
+
+impl FlightLimit {
+    /// `None` before a queue has shown, and after the limit has ended.
+    pub fn bytes(&self) -> Option<u64> {
+        self.bytes
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// The time in which the path delivers the bytes beyond the limit, if there are any.
+    pub fn time_to_drain(&self, flight_bytes: u64) -> Option<Duration> {
+        let excess_bytes = flight_bytes.checked_sub(self.bytes?)?;
+        Some(Duration::from_secs_f64(excess_bytes as f64 / self.rate_max as f64))
+    }
+
+    pub fn observe(&mut self, sample: Sample, now: Instant) {
+        let Sample { total_bytes, rate, rtt, rtt_min } = sample;
+        self.rate_max = self.rate_max.max(rate);
+        if self.last_rise.is_none_or(|(_, before)| rate > before + before / 8) {
+            self.last_rise = Some((now, rate));
+        }
+
+        let queue = rtt.saturating_sub(rtt_min);
+        let short_queue = (rtt_min / 4).max(QUEUE_TIME_MIN);
+        self.has_met_queue |= queue > short_queue / 2;
+        self.long_queue_since = (queue > 2 * short_queue).then(|| self.long_queue_since.unwrap_or(now));
+        let is_queue_foreign =
+            self.long_queue_since.is_some_and(|since| now > since + FOREIGN_QUEUE_ROUND_TRIPS * rtt);
+
+        let wanted_rtt = rtt_min + short_queue;
+        let is_rising = self.last_rise.is_some_and(|(at, _)| now < at + rtt_min);
+        let flight_time = if is_rising { wanted_rtt * 7 / 4 } else { wanted_rtt };
+        let bytes = (self.rate_max as f64 * flight_time.as_secs_f64()) as u64;
+        self.has_ended |= total_bytes > PAGE_BYTES || bytes > LIMIT_BYTES_MAX || is_queue_foreign;
+        let applies = self.has_met_queue && !self.has_ended && self.rate_max > 0;
+        self.bytes = applies.then_some(bytes.max(LIMIT_BYTES_MIN));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The limit after one sample for each 100 ms, on a path whose shortest round trip is that long.
+    fn limit_after(total_bytes: u64, rates_and_rtts_ms: &[(u64, u64)]) -> Option<u64> {
+        let rtt_min = Duration::from_millis(100);
+        let mut now = Instant::now();
+        let mut limit = FlightLimit::default();
+        for &(rate, rtt_ms) in rates_and_rtts_ms {
+            now += rtt_min;
+            limit.observe(Sample { total_bytes, rate, rtt: Duration::from_millis(rtt_ms), rtt_min }, now);
+        }
+        limit.bytes()
+    }
+
+    #[test]
+    fn only_a_queue_at_a_steady_rate_narrows_the_limit() {
+        assert_eq!(limit_after(0, &[(800_000, 130); 3]), Some(100_000));
+        assert_eq!(limit_after(0, &[(800_000, 100); 3]), None);
+        assert_eq!(limit_after(0, &[(400_000, 130), (600_000, 130), (800_000, 130)]), Some(175_000));
+    }
+
+    #[test]
+    fn a_download_a_fast_path_a_foreign_queue_and_an_unknown_rate_have_no_limit() {
+        assert_eq!(limit_after(3 << 20, &[(800_000, 130)]), None);
+        assert_eq!(limit_after(0, &[(2_000_000, 100), (800_000, 130)]), None);
+        assert_eq!(limit_after(0, &[(800_000, 200); 8]), None);
+        assert_eq!(limit_after(0, &[(0, 100)]), None);
+    }
+}
