@@ -67,6 +67,7 @@ impl ControllerFactory for Factory {
         let flight = self.limits_flight.then(|| Flight {
             limit: FlightLimit::default(),
             acknowledged_bytes: 0,
+            rate: 0,
             measured: (now, 0),
         });
         Box::new(TolerantCubic { cubic, queue: Queue::Empty, excess_loss: 0, flight })
@@ -87,7 +88,9 @@ struct TolerantCubic {
 struct Flight {
     limit: FlightLimit,
     acknowledged_bytes: u64,
-    /// The time of the last sample, and the bytes that had been acknowledged by then.
+    /// In bytes a second.
+    rate: u64,
+    /// When that was measured, and the bytes that had been acknowledged by then.
     measured: (Instant, u64),
 }
 
@@ -96,11 +99,11 @@ impl Flight {
         let (since, bytes_before) = self.measured;
         let elapsed = now.duration_since(since);
         if elapsed >= RATE_INTERVAL_MIN.max(rtt.min() / 2) {
-            let total_bytes = self.acknowledged_bytes;
-            let rate = ((total_bytes - bytes_before) as f64 / elapsed.as_secs_f64()) as u64;
-            self.limit.observe(Sample { total_bytes, rate, rtt: rtt.get(), rtt_min: rtt.min() }, now);
-            self.measured = (now, total_bytes);
+            self.rate = ((self.acknowledged_bytes - bytes_before) as f64 / elapsed.as_secs_f64()) as u64;
+            self.measured = (now, self.acknowledged_bytes);
         }
+        self.limit
+            .observe(Sample { total_bytes: self.acknowledged_bytes, rate: self.rate, rtt: rtt.get() }, now);
         self.acknowledged_bytes += bytes;
     }
 }
@@ -131,6 +134,7 @@ impl Controller for TolerantCubic {
         if let Some(flight) = &mut self.flight {
             flight.on_ack(now, bytes, rtt);
         }
+        self.flight.take_if(|flight| flight.limit.has_ended());
         // A window that grew while it is not used would flood the link when the limit ends.
         let is_held_back = self.window() < self.cubic.window();
         self.cubic.on_ack(now, sent, growth, app_limited || is_held_back, rtt);

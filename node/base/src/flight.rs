@@ -7,7 +7,7 @@
 //! | while | the limit is what arrives in |
 //! | --- | --- |
 //! | the rate is steady | one round trip and a short queue |
-//! | the rate rises | nearly twice that time, since the delay may be jitter |
+//! | the rate rises | half as much again, since the delay may be jitter |
 //!
 //! The limit ends for good after a page's worth of bytes, on a fast path, and behind a queue of other traffic.
 
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const PAGE_BYTES: u64 = 2 << 20;
 /// The first round trips tell too little of the rate.
-pub const LIMIT_BYTES_MIN: u64 = 64 << 10;
+const LIMIT_BYTES_MIN: u64 = 64 << 10;
 /// A path that holds more carries a page within a few round trips.
 const LIMIT_BYTES_MAX: u64 = 256 << 10;
 /// Radio links and delayed acknowledgements need a queue of this length.
@@ -30,14 +30,16 @@ pub struct Sample {
     pub total_bytes: u64,
     /// The bytes a second that have arrived recently.
     pub rate: u64,
+    /// The smoothed round trip.
     pub rtt: Duration,
-    pub rtt_min: Duration,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct FlightLimit {
     bytes: Option<u64>,
     rate_max: u64,
+    /// The lowest smoothed round trip. Beside the lowest single one, jitter would look like a queue.
+    rtt_min: Option<Duration>,
     /// When the rate last rose by an eighth, and to what.
     last_rise: Option<(Instant, u64)>,
     has_met_queue: bool,
@@ -62,7 +64,9 @@ impl FlightLimit {
     }
 
     pub fn observe(&mut self, sample: Sample, now: Instant) {
-        let Sample { total_bytes, rate, rtt, rtt_min } = sample;
+        let Sample { total_bytes, rate, rtt } = sample;
+        let rtt_min = self.rtt_min.map_or(rtt, |before| before.min(rtt));
+        self.rtt_min = Some(rtt_min);
         self.rate_max = self.rate_max.max(rate);
         if self.last_rise.is_none_or(|(_, before)| rate > before + before / 8) {
             self.last_rise = Some((now, rate));
@@ -77,7 +81,7 @@ impl FlightLimit {
 
         let wanted_rtt = rtt_min + short_queue;
         let is_rising = self.last_rise.is_some_and(|(at, _)| now < at + rtt_min);
-        let flight_time = if is_rising { wanted_rtt * 7 / 4 } else { wanted_rtt };
+        let flight_time = if is_rising { wanted_rtt * 3 / 2 } else { wanted_rtt };
         let bytes = (self.rate_max as f64 * flight_time.as_secs_f64()) as u64;
         self.has_ended |= total_bytes > PAGE_BYTES || bytes > LIMIT_BYTES_MAX || is_queue_foreign;
         let applies = self.has_met_queue && !self.has_ended && self.rate_max > 0;
@@ -94,25 +98,25 @@ mod tests {
         let rtt_min = Duration::from_millis(100);
         let mut now = Instant::now();
         let mut limit = FlightLimit::default();
-        for &(rate, rtt_ms) in rates_and_rtts_ms {
+        for &(rate, rtt_ms) in [(0, 100)].iter().chain(rates_and_rtts_ms) {
             now += rtt_min;
-            limit.observe(Sample { total_bytes, rate, rtt: Duration::from_millis(rtt_ms), rtt_min }, now);
+            limit.observe(Sample { total_bytes, rate, rtt: Duration::from_millis(rtt_ms) }, now);
         }
         limit.bytes()
     }
 
     #[test]
     fn only_a_queue_at_a_steady_rate_narrows_the_limit() {
-        assert_eq!(limit_after(0, &[(800_000, 130); 3]), Some(100_000));
-        assert_eq!(limit_after(0, &[(800_000, 100); 3]), None);
-        assert_eq!(limit_after(0, &[(400_000, 130), (600_000, 130), (800_000, 130)]), Some(175_000));
+        assert_eq!(limit_after(1 << 20, &[(800_000, 130); 3]), Some(100_000));
+        assert_eq!(limit_after(1 << 20, &[(800_000, 100); 3]), None);
+        assert_eq!(limit_after(1 << 20, &[(400_000, 130), (600_000, 130), (800_000, 130)]), Some(150_000));
     }
 
     #[test]
     fn a_download_a_fast_path_a_foreign_queue_and_an_unknown_rate_have_no_limit() {
         assert_eq!(limit_after(3 << 20, &[(800_000, 130)]), None);
-        assert_eq!(limit_after(0, &[(2_000_000, 100), (800_000, 130)]), None);
-        assert_eq!(limit_after(0, &[(800_000, 200); 8]), None);
-        assert_eq!(limit_after(0, &[(0, 100)]), None);
+        assert_eq!(limit_after(1 << 20, &[(2_000_000, 100), (800_000, 130)]), None);
+        assert_eq!(limit_after(1 << 20, &[(800_000, 200); 8]), None);
+        assert_eq!(limit_after(1 << 20, &[(0, 130)]), None);
     }
 }

@@ -13,7 +13,7 @@ use std::{
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::SockRef;
 use starling_base::{
-    flight::{self, FlightLimit, Sample},
+    flight::{FlightLimit, Sample},
     tcp,
 };
 use starling_proto::priority::{Path, TcpBuffers};
@@ -26,6 +26,8 @@ use tokio::{
 const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(10);
 /// Linux appends writes to its last unsent buffer until that is this long, whatever `TCP_NOTSENT_LOWAT` says.
 const KERNEL_BUFFER_BYTES: usize = 64 << 10;
+/// TCP's first windows need no limit, and give too few round trips to smooth.
+const UNMEASURED_BYTES: u64 = 48 << 10;
 
 #[derive(Default)]
 pub(super) struct Pacing {
@@ -77,12 +79,12 @@ impl Pacing {
 
     /// When the bytes under way will have fallen to the limit, if they exceed it.
     fn end_of_pause(&mut self, socket: &TcpStream) -> Option<Instant> {
-        if self.written_bytes < flight::LIMIT_BYTES_MIN || self.flight.has_ended() {
+        if self.written_bytes < UNMEASURED_BYTES || self.flight.has_ended() {
             return None;
         }
         let now = Instant::now();
-        let tcp::Info { delivery_rate: rate, rtt, rtt_min, undelivered_bytes, .. } = tcp::info(socket)?;
-        self.flight.observe(Sample { total_bytes: self.written_bytes, rate, rtt, rtt_min }, now.into_std());
+        let tcp::Info { delivery_rate: rate, rtt, undelivered_bytes, .. } = tcp::info(socket)?;
+        self.flight.observe(Sample { total_bytes: self.written_bytes, rate, rtt }, now.into_std());
         // A rate that was measured too low must not hold up the connection for long.
         Some(now + self.flight.time_to_drain(undelivered_bytes)?.min(rtt / 4))
     }
