@@ -135,8 +135,8 @@ impl Controller for TolerantCubic {
             flight.on_ack(now, bytes, rtt);
         }
         self.flight.take_if(|flight| flight.limit.has_ended());
-        // A window that grew while it is not used would flood the link when the limit ends.
-        let is_held_back = self.window() < self.cubic.window();
+        // A window that grew while it is not used would flood the link when the limit ends. The margin is what one loss takes.
+        let is_held_back = self.window() * 3 / 2 < self.cubic.window();
         self.cubic.on_ack(now, sent, growth, app_limited || is_held_back, rtt);
     }
 
