@@ -375,10 +375,9 @@ impl Purges {
         self.table.read().bytes() as u64
     }
 
-    /// How much of its nearer limit the table uses.
+    /// How near the table is to widening selectors.
     pub fn percent(&self) -> usize {
-        let table = self.table.read();
-        (100 * table.len() / self.selectors_max.max(1)).max(100 * table.bytes() / self.bytes_max.max(1))
+        self.table.read().percent_full(self.selectors_max, self.bytes_max)
     }
 
     pub fn selectors(&self) -> u64 {

@@ -8,19 +8,20 @@
 //! - A mark is dropped only when the floor of its region, or a mark of the whole service, takes its place. So purged
 //!   content stays purged whatever a clock says (P10).
 
+mod fingerprints;
+mod names;
 mod orphans;
+mod service;
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, HashMap},
-};
+use std::{borrow::Cow, collections::HashMap};
 
 pub use self::orphans::Orphans;
+use self::{fingerprints::ROW_BYTES, service::ServiceTable};
 use super::{Entry, Mode, Purge, Region, Selector, Version, Versions};
 use crate::{Authority, UnixMs, cache::key::encode};
 
-/// A selector's overhead beyond its name and marks: a slot in a half-full map, and two allocations.
-const SELECTOR_BYTES: usize = 128;
+/// The text of the latest selectors may always take the table's memory divided by this. Fingerprints get the rest.
+const NAMED_PART: usize = 8;
 
 /// Begins a tag that holds the URL of a part which the object was made from.
 const PART_URL: &str = "starling-part:";
@@ -94,11 +95,6 @@ impl<'a> Subject<'a> {
         let escaped = self.tags.iter().filter_map(|tag| tag.strip_prefix(PART_URL));
         escaped.map(|url| if url.contains('|') { url.replace('|', ",").into() } else { url.into() })
     }
-
-    /// What prefixes are compared with: the URL without its query.
-    fn path(&self) -> &'a str {
-        self.url.split('?').next().unwrap_or(self.url)
-    }
 }
 
 /// The last purge of each selector, of every region.
@@ -112,20 +108,6 @@ pub struct PurgeTable {
     seq: u64,
     /// Sums over all services, kept here because every purge is checked against their limits.
     selectors: usize,
-    bytes: usize,
-}
-
-/// The purges of one service, by the kind of their selector.
-#[derive(Clone, Debug, Default)]
-struct ServiceTable {
-    whole: Marks,
-    hosts: HashMap<String, Marks>,
-    urls: HashMap<String, Marks>,
-    tags: HashMap<String, Marks>,
-    prefixes: HashMap<String, Marks>,
-    /// How many prefix selectors have each length in bytes: a lookup tries only lengths that exist.
-    prefix_lengths: BTreeMap<usize, usize>,
-    /// The memory that all selectors take, but for that of the whole service.
     bytes: usize,
 }
 
@@ -231,11 +213,13 @@ impl PurgeTable {
         let unknown =
             if self.is_reborn(stamp) || self.is_below_floor(stamp) { Purged::Unknown } else { Purged::No };
         let Some(service) = self.services.get(subject.service) else { return unknown };
-        let judge = |subject: Subject<'_>| service.matching(subject).map(|mark| mark.judge(stamp)).max();
-        let of_parts =
-            subject.part_urls().filter_map(|url| judge(Subject { url: &url, tags: &[], ..subject }));
-        let named = judge(subject).max(of_parts.max());
-        named.map_or(unknown, |named| named.max(unknown))
+        let mut purged = unknown;
+        let mut judge = |mark: &Mark| purged = purged.max(mark.judge(stamp));
+        service.each_matching(subject, &mut judge);
+        for url in subject.part_urls() {
+            service.each_matching(Subject { url: &url, tags: &[], ..subject }, &mut judge);
+        }
+        purged
     }
 
     /// Drops purges committed before `oldest_ms`, the fetch time of the oldest usable object. Returns the number of
@@ -243,43 +227,58 @@ impl PurgeTable {
     pub fn sweep(&mut self, oldest_ms: UnixMs) -> usize {
         let before = self.len();
         for service in self.services.values_mut() {
-            let expired = service.narrow().chain(&service.whole.0).filter(|mark| mark.at_ms < oldest_ms);
-            expired.for_each(|mark| self.floors.raise(&mark.region, mark.version));
-            service.sweep(oldest_ms);
+            for mark in service.take_expired(oldest_ms).0 {
+                self.floors.raise(&mark.region, mark.version);
+            }
         }
         self.services.retain(|_, service| service.len() > 0);
         self.recount();
         before - self.len()
     }
 
-    /// While over `selectors_max` or `bytes_max`, widens the older half of the largest service's selectors into a purge
-    /// of that whole service. This only purges more, and affects no other service. Each service keeps at least one
-    /// selector. Returns the number removed.
+    /// Brings the table within its limits, and returns the number of selectors that had to be widened for it.
+    ///
+    /// Older selectors first give up their text for [`fingerprints`], which costs no hit. As a last resort, the older half of the
+    /// largest service's selectors becomes a purge of that whole service. This only purges more, and affects no other service. Each
+    /// service keeps at least one selector.
     pub fn compact(&mut self, selectors_max: usize, bytes_max: usize) -> usize {
-        let before = self.len();
+        let mut widened = 0;
         while self.len() > selectors_max || self.bytes() > bytes_max {
-            let Some(service) = self.services.values_mut().max_by_key(|service| service.bytes) else { break };
-            let Some((region, upto)) = service.older_half() else { break };
-            service.widen(&region, upto);
+            let named_bytes: usize = self.services.values().map(|service| service.named_bytes).sum();
+            let may_condense = self.bytes() > bytes_max && named_bytes > bytes_max / NAMED_PART;
+            let size =
+                |service: &ServiceTable| if may_condense { service.named_bytes } else { service.bytes() };
+            let largest = self.services.values_mut().max_by_key(|service| size(service));
+            let Some(service) = largest.filter(|service| size(service) > 0) else { break };
+            if may_condense {
+                service.condense();
+            } else {
+                let before = service.len();
+                service.widen();
+                widened += before.saturating_sub(service.len());
+            }
             self.recount();
         }
-        before.saturating_sub(self.len())
+        widened
     }
 
-    /// Whether a selector of a service still has a mark of its own: it is neither too old nor merged.
+    /// How near the table is to widening selectors under these limits, which it does from 100 on.
+    pub fn percent_full(&self, selectors_max: usize, bytes_max: usize) -> usize {
+        let condensed =
+            |service: &ServiceTable| service.fingerprints.bytes() + service.named_len() * ROW_BYTES;
+        let condensed_bytes: usize = self.services.values().map(condensed).sum();
+        let room_bytes = bytes_max - bytes_max / NAMED_PART;
+        (100 * self.len() / selectors_max.max(1)).max(100 * condensed_bytes / room_bytes.max(1))
+    }
+
+    /// Whether a selector of a service still has a mark of its own: it is neither too old nor widened.
     pub fn contains(&self, service: &str, selector: &Selector) -> bool {
-        self.services.get(service).is_some_and(|service| match selector {
-            Selector::Service => !service.whole.0.is_empty(),
-            Selector::Host(host) => service.hosts.contains_key(host),
-            Selector::Url(url) => service.urls.contains_key(url),
-            Selector::Tag(tag) => service.tags.contains_key(tag),
-            Selector::Prefix(prefix) => service.prefixes.contains_key(prefix),
-        })
+        self.services.get(service).is_some_and(|service| service.contains(selector))
     }
 
     fn recount(&mut self) {
         self.selectors = self.services.values().map(ServiceTable::len).sum();
-        self.bytes = self.services.values().map(|service| service.bytes).sum();
+        self.bytes = self.services.values().map(ServiceTable::bytes).sum();
     }
 
     /// Whether any region's log has begun a new epoch since the stamp (promise P6).
@@ -299,7 +298,7 @@ impl PurgeTable {
         let service = self.services.entry(service.clone()).or_default();
         let Entry { region, version, at_ms, .. } = entry;
         let mark = Mark { region: region.clone(), mode: *mode, version: *version, at_ms: *at_ms };
-        let (len, bytes) = (service.len(), service.bytes);
+        let (len, bytes) = (service.len(), service.bytes());
         for selector in selectors {
             service.mark(selector, &mark);
             if let Some(selector) = encoded(selector) {
@@ -307,7 +306,7 @@ impl PurgeTable {
             }
         }
         self.selectors += service.len() - len;
-        self.bytes += service.bytes - bytes;
+        self.bytes += service.bytes() - bytes;
     }
 }
 
@@ -324,124 +323,6 @@ fn owned(text: Cow<'_, str>) -> Option<String> {
     match text {
         Cow::Borrowed(_) => None,
         Cow::Owned(text) => Some(text),
-    }
-}
-
-impl ServiceTable {
-    fn len(&self) -> usize {
-        let named = self.hosts.len() + self.urls.len() + self.tags.len() + self.prefixes.len();
-        named + usize::from(!self.whole.0.is_empty())
-    }
-
-    fn mark(&mut self, selector: &Selector, mark: &Mark) {
-        let (kind, name) = match selector {
-            Selector::Service => {
-                self.whole.add(mark);
-                return;
-            }
-            Selector::Host(host) => (&mut self.hosts, host),
-            Selector::Url(url) => (&mut self.urls, url),
-            Selector::Tag(tag) => (&mut self.tags, tag),
-            Selector::Prefix(prefix) => {
-                if !self.prefixes.contains_key(prefix) {
-                    *self.prefix_lengths.entry(prefix.len()).or_default() += 1;
-                }
-                (&mut self.prefixes, prefix)
-            }
-        };
-        let is_new = match kind.get_mut(name) {
-            Some(marks) => marks.add(mark),
-            None => {
-                self.bytes += SELECTOR_BYTES + name.len();
-                kind.entry(name.clone()).or_default().add(mark)
-            }
-        };
-        self.bytes += usize::from(is_new) * size_of::<Mark>();
-    }
-
-    /// The marks of all selectors that name the subject.
-    fn matching<'a>(&'a self, subject: Subject<'a>) -> impl Iterator<Item = &'a Mark> {
-        let (authority, host, path) = (subject.authority(), subject.host(), subject.path());
-        let has_port = authority != host && !self.prefixes.is_empty();
-        let without_port =
-            has_port.then(|| Cow::Owned([host, &path[authority.len().min(path.len())..]].concat()));
-        let authority = self.hosts.get(authority).filter(|_| authority != host);
-        let host = self.hosts.get(host);
-        let url = self.urls.get(subject.url);
-        let tags = subject.tags.iter().filter_map(|tag| self.tags.get(tag));
-        let prefixes = std::iter::once(Cow::Borrowed(path)).chain(without_port).flat_map(move |path| {
-            let lengths = self.prefix_lengths.range(..=path.len());
-            lengths.filter_map(move |(length, _)| self.prefixes.get(path.get(..*length)?))
-        });
-        let whole = std::iter::once(&self.whole);
-        whole.chain(authority).chain(host).chain(url).chain(tags).chain(prefixes).flat_map(|marks| &marks.0)
-    }
-
-    /// All marks but those of the whole service.
-    fn narrow(&self) -> impl Iterator<Item = &Mark> {
-        let kinds = [&self.hosts, &self.urls, &self.tags, &self.prefixes];
-        kinds.into_iter().flat_map(HashMap::values).flat_map(|marks| &marks.0)
-    }
-
-    /// The region with the most marks, those of the whole service aside, and the place of the middle one.
-    fn older_half(&self) -> Option<(Region, Version)> {
-        let mut regions: BTreeMap<&Region, Vec<Version>> = BTreeMap::new();
-        for mark in self.narrow() {
-            regions.entry(&mark.region).or_default().push(mark.version);
-        }
-        let (region, mut places) = regions.into_iter().max_by_key(|(_, places)| places.len())?;
-        let middle = (places.len() - 1) / 2;
-        let (_, middle, _) = places.select_nth_unstable(middle);
-        Some((region.clone(), *middle))
-    }
-
-    /// Turns a region's marks up to `upto` into marks on the whole service.
-    fn widen(&mut self, region: &Region, upto: Version) {
-        let mut widened = Marks::default();
-        self.retain_narrow(|mark| {
-            let keeps = mark.region != *region || mark.version > upto;
-            if !keeps {
-                widened.add(mark);
-            }
-            keeps
-        });
-        for mark in &widened.0 {
-            self.whole.add(mark);
-        }
-    }
-
-    fn sweep(&mut self, oldest_ms: UnixMs) {
-        self.whole.0.retain(|mark| mark.at_ms >= oldest_ms);
-        self.retain_narrow(|mark| mark.at_ms >= oldest_ms);
-    }
-
-    /// Drops marks, those of the whole service aside, and the selectors that have none left.
-    fn retain_narrow(&mut self, mut keeps: impl FnMut(&Mark) -> bool) {
-        let bytes = &mut self.bytes;
-        let mut retain = |name: &str, marks: &mut Marks| {
-            let before = marks.0.len();
-            marks.0.retain(&mut keeps);
-            let stays = !marks.0.is_empty();
-            *bytes -= (before - marks.0.len()) * size_of::<Mark>();
-            *bytes -= if stays { 0 } else { SELECTOR_BYTES + name.len() };
-            stays
-        };
-        for kind in [&mut self.hosts, &mut self.urls, &mut self.tags] {
-            kind.retain(|name, marks| retain(name, marks));
-            kind.shrink_to(2 * kind.len());
-        }
-        let lengths = &mut self.prefix_lengths;
-        self.prefixes.retain(|prefix, marks| {
-            let stays = retain(prefix, marks);
-            if !stays && let Some(count) = lengths.get_mut(&prefix.len()) {
-                *count -= 1;
-                if *count == 0 {
-                    lengths.remove(&prefix.len());
-                }
-            }
-            stays
-        });
-        self.prefixes.shrink_to(2 * self.prefixes.len());
     }
 }
 

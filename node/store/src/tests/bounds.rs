@@ -173,8 +173,8 @@ async fn purges_and_what_is_stored_share_one_budget_of_memory() {
         // Budget changes below 1% are deferred.
         assert!(stats.memory_bytes + stats.purge_bytes <= BUDGET + BUDGET / 50, "{stats:?}");
     };
-    // Four times what the table may take.
-    for number in 0..20 {
+    // More than the table takes even as fingerprints.
+    for number in 0..100 {
         let selectors = (0..250).map(|tag| Selector::Tag(format!("{number}-{tag}"))).collect();
         let purge = Purge { service: "default".to_owned(), selectors, mode: Mode::Hard };
         store.write(Change::Purge(purge), 0, NOW).await.expect("purges");
@@ -188,7 +188,7 @@ async fn purges_and_what_is_stored_share_one_budget_of_memory() {
         put(&store, &number.to_string(), &content(number, 8_000)).await;
     }
     assert_bounded(&store);
-    for tag in ["0-0", "0-249", "19-249"] {
+    for tag in ["0-0", "0-249", "99-249"] {
         let subject = Subject { service: "default", url: "example.org/a", tags: &[tag.to_owned()] };
         assert_eq!(store.purged_subject(subject, &before), Purged::Hard, "{tag}");
         assert_eq!(store.purged_subject(subject, &after), Purged::No, "{tag}");

@@ -34,40 +34,40 @@ impl PurgeTable {
     pub fn has_orphan_of(&self, subject: Subject<'_>, catalog: &Catalog) -> bool {
         // Every change of an epoch leaves a floor.
         let service = self.services.get(subject.service).filter(|_| !self.floors.is_empty());
-        service.is_some_and(|service| service.matching(subject).any(|mark| self.is_orphan(mark, catalog)))
+        let Some(service) = service else { return false };
+        let mut has_orphan = false;
+        service.each_matching(subject, |mark| has_orphan |= self.is_orphan(mark, catalog));
+        has_orphan
     }
 
     /// The orphans of some epoch that has any. This reads the whole table.
     pub fn orphans(&self, catalog: &Catalog) -> Option<Orphans> {
-        let marks = self.services.values().flat_map(|service| service.narrow().chain(&service.whole.0));
+        let marks = self.services.values().flat_map(|service| {
+            service.named_marks().chain(&service.whole.0).cloned().chain(service.fingerprints.latest_marks())
+        });
         let orphans = marks.filter(|mark| self.is_orphan(mark, catalog));
-        let (region, version) = orphans.map(|mark| (&mark.region, mark.version)).max()?;
+        let (region, version) = orphans.map(|mark| (mark.region, mark.version)).max()?;
 
         let mut purges = Vec::new();
         for (name, service) in &self.services {
+            // A fingerprint cannot be committed again, so a purge of the whole service stands for it.
+            let unnamed = Marks(service.fingerprints.latest_marks().chain(service.whole.0.clone()).collect());
             for mode in [Mode::Hard, Mode::Soft] {
                 let has_orphan = |marks: &Marks| {
                     marks.0.iter().any(|mark| {
-                        (&mark.region, mark.version.epoch, mark.mode) == (region, version.epoch, mode)
+                        (&mark.region, mark.version.epoch, mark.mode) == (&region, version.epoch, mode)
                             && self.is_orphan(mark, catalog)
                     })
                 };
-                let mut selectors = Vec::from_iter(has_orphan(&service.whole).then_some(Selector::Service));
-                for (kind, selector) in [
-                    (&service.hosts, Selector::Host as fn(String) -> Selector),
-                    (&service.urls, Selector::Url),
-                    (&service.tags, Selector::Tag),
-                    (&service.prefixes, Selector::Prefix),
-                ] {
-                    let named = kind.iter().filter(|(_, marks)| has_orphan(marks));
-                    selectors.extend(named.map(|(text, _)| selector(text.clone())));
-                }
+                let mut selectors = Vec::from_iter(has_orphan(&unnamed).then_some(Selector::Service));
+                let named = service.named().filter(|(_, _, marks)| has_orphan(marks));
+                selectors.extend(named.map(|(kind, text, _)| kind.selector(text.clone())));
                 if !selectors.is_empty() {
                     purges.push(Purge { service: name.clone(), selectors, mode });
                 }
             }
         }
-        Some(Orphans { last: EntryId { region: region.clone(), version }, purges })
+        Some(Orphans { last: EntryId { region, version }, purges })
     }
 
     fn is_orphan(&self, mark: &Mark, catalog: &Catalog) -> bool {

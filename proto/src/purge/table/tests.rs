@@ -1,3 +1,5 @@
+mod condensed;
+
 use proptest::prelude::*;
 
 use super::{super::Change, *};
@@ -81,7 +83,7 @@ fn not_naming() -> Vec<Selector> {
 fn the_table_keeps_to_its_budget_of_memory_and_forgets_no_purge() {
     const BUDGET: usize = 64 << 10;
     let mut table = PurgeTable::default();
-    for index in 1..=2_000 {
+    for index in 1..=6_000 {
         let tag = format!("{index}{}", "x".repeat(index as usize % 100));
         table.apply(&hard(index, Selector::Tag(tag))).expect("they follow each other");
         table.compact(usize::MAX, BUDGET);
@@ -93,7 +95,7 @@ fn the_table_keeps_to_its_budget_of_memory_and_forgets_no_purge() {
         Purged::Hard,
         "what was forgotten is a purge of the whole service"
     );
-    assert_eq!(check(&table, &stamp(1, 2_000)), Purged::No);
+    assert_eq!(check(&table, &stamp(1, 6_000)), Purged::No);
     table.sweep(u64::MAX);
     assert_eq!((table.len(), table.bytes()), (0, 0));
 }

@@ -55,10 +55,10 @@ async fn a_catalog_warns_before_it_is_full_and_has_room_after_a_deletion() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_table_warns_before_it_merges_purges() {
-    let node = Node::builder().origin(ORIGIN).args(&["--memory", "4MiB"]).start().await;
+    let node = Node::builder().origin(ORIGIN).args(&["--memory", "1MiB"]).start().await;
     let mut states = Vec::new();
-    for round in 0..16 {
-        node.purge(json!({ "tags": Vec::from_iter((0..500).map(|tag| format!("{round}-{tag}"))) })).await;
+    for round in 0..24 {
+        node.purge(json!({ "tags": Vec::from_iter((0..1_000).map(|tag| format!("{round}-{tag}"))) })).await;
         let merged = node.metrics().await.get("starling_purge_selectors_merged_total", &[]);
         states.push((problems(&node).await.contains("purge table"), merged > Some(0.0)));
     }
