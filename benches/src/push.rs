@@ -12,6 +12,7 @@ use std::{
     collections::{BTreeMap, BinaryHeap, HashSet},
     net::SocketAddr,
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 use starling_proto::{
@@ -84,6 +85,8 @@ pub struct Figures {
     pub farthest: Vec<u64>,
     /// Messages that carried the purge.
     pub messages: u64,
+    /// Real time that the leader's decisions took, per purge. Only this depends on the machine.
+    pub deciding: Vec<u64>,
 }
 
 /// Runs the plan under each set of faults, and prints the results as Markdown.
@@ -93,9 +96,9 @@ pub fn run(plan: &Plan) {
         "Milliseconds from the leader's commit. Aim: p99 at most 1.5 times one way to the farthest, plus 20.\n"
     );
     println!(
-        "| faults | one way to the farthest | aim | node p50 | node p99 | node max | all p50 | all p99 | all max | copies |"
+        "| faults | one way to the farthest | aim | node p50 | node p99 | node max | all p50 | all p99 | all max | copies | leader's CPU p50 |"
     );
-    println!("|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|");
+    println!("|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|");
     let dead = Faults { dead_relays: true, ..Faults::default() };
     let lossy = Faults { loss_ppm: 10_000, ..Faults::default() };
     let both = Faults { dead_relays: true, ..lossy };
@@ -106,14 +109,18 @@ pub fn run(plan: &Plan) {
         ("both", both),
     ];
     for (name, faults) in cases {
-        let Figures { each, all, farthest, messages } = simulate(plan, faults);
+        let Figures { each, all, farthest, messages, deciding } = simulate(plan, faults);
         let copies = messages as f64 / each.len().max(1) as f64;
         let farthest = Distribution::of(farthest).max;
         let (each, all) = (Distribution::of(each), Distribution::of(all));
         let ms = |us: u64| format!("{:.1}", us as f64 / 1_000.0);
         let line =
             [farthest, farthest * 3 / 2 + 20_000, each.p50, each.p99, each.max, all.p50, all.p99, all.max];
-        println!("| {name} | {} | {copies:.2} |", line.map(ms).join(" | "));
+        println!(
+            "| {name} | {} | {copies:.2} | {} |",
+            line.map(ms).join(" | "),
+            ms(Distribution::of(deciding).p50)
+        );
     }
 }
 
@@ -133,6 +140,7 @@ pub fn simulate(plan: &Plan, faults: Faults) -> Figures {
         figures.each.extend(times);
         figures.farthest.extend((0..plan.nodes).map(|node| world.one_way(leader, node)).max());
         figures.messages += done.messages;
+        figures.deciding.push(done.deciding.as_micros() as u64);
     }
     figures
 }
@@ -198,11 +206,13 @@ struct Leader {
     node: u16,
     region: Region,
     replica: Replica,
+    deciding: Duration,
 }
 
 struct Done {
     applied: BTreeMap<u16, u64>,
     messages: u64,
+    deciding: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -237,12 +247,19 @@ impl Leader {
             let at = Some(Version { epoch: 1, index: 1 });
             replica.handle(Input::Told { node: id(other), region: region.clone(), at }, 0);
         }
-        Self { node, region, replica }
+        Self { node, region, replica, deciding: Duration::ZERO }
+    }
+
+    fn decide(&mut self, input: Input, now_us: u64) -> Vec<Output> {
+        let began = Instant::now();
+        let outputs = self.replica.handle(input, now_us / 1_000);
+        self.deciding += began.elapsed();
+        outputs
     }
 
     fn purge(mut self, world: &World, faults: Faults, rng: &mut Rng) -> Done {
         let mut queue: BinaryHeap<Reverse<(u64, u64, Event)>> = BinaryHeap::new();
-        let mut done = Done { applied: BTreeMap::new(), messages: 0 };
+        let mut done = Done { applied: BTreeMap::new(), messages: 0, deciding: Duration::ZERO };
         let mut waits: BTreeMap<u16, u64> = BTreeMap::new();
         let mut order = 0;
         let mut post = |queue: &mut BinaryHeap<_>, at: u64, event| {
@@ -252,7 +269,7 @@ impl Leader {
         let is_dead = |node: u16| faults.dead_relays && world.is_doomed(node);
         let mut stamp = Versions::default();
         stamp.set(self.region.clone(), Version { epoch: 1, index: 2 });
-        let mut outputs = self.replica.handle(Input::Applied(Arc::new(stamp)), 0);
+        let mut outputs = self.decide(Input::Applied(Arc::new(stamp)), 0);
         post(&mut queue, 0, Event::Tick);
         let mut now = 0;
         loop {
@@ -301,7 +318,7 @@ impl Leader {
                         for node in reached {
                             let (node, region) = (id(node), self.region.clone());
                             let told = Input::Told { node, region, at: Some(version) };
-                            outputs.extend(self.replica.handle(told, now / 1_000));
+                            outputs.extend(self.decide(told, now));
                         }
                         outputs.extend(self.pushed(from, true, now));
                     }
@@ -313,7 +330,7 @@ impl Leader {
                     }
                 }
                 Event::Tick => {
-                    outputs.extend(self.replica.handle(Input::Tick, now / 1_000));
+                    outputs.extend(self.decide(Input::Tick, now));
                     let has_it =
                         |node: &u16| *node == self.node || is_dead(*node) || done.applied.contains_key(node);
                     if !(0..world.nodes).all(|node| has_it(&node)) {
@@ -322,12 +339,12 @@ impl Leader {
                 }
             }
         }
-        done
+        Done { deciding: self.deciding, ..done }
     }
 
     fn pushed(&mut self, to: u16, answered: bool, now: u64) -> Vec<Output> {
         let ended = Input::Pushed { to: id(to), region: self.region.clone(), answered };
-        self.replica.handle(ended, now / 1_000)
+        self.decide(ended, now)
     }
 }
 

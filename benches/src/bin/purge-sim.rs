@@ -4,7 +4,7 @@ use clap::Parser;
 use starling_benches::push::{self, Plan};
 
 /// Simulates the push of purges from the leaders of six regions to all nodes, by a seed: the same seed prints the
-/// same figures.
+/// same figures, except for the leader's CPU.
 ///
 /// Prints Markdown.
 #[derive(Parser)]

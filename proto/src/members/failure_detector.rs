@@ -199,7 +199,7 @@ impl Members {
 }
 
 /// Hashes two ids.
-pub(super) fn mix(one: NodeId, other: NodeId) -> u64 {
+pub(crate) fn mix(one: NodeId, other: NodeId) -> u64 {
     let word = |id: NodeId| u64::from_le_bytes(*id.as_bytes().first_chunk().expect("an id has 32 bytes"));
     // The finaliser of splitmix64.
     let mut mixed = word(one).rotate_left(32) ^ word(other);

@@ -46,6 +46,7 @@ mod view;
 mod watch;
 
 pub use event::{Input, Notice, Output};
+pub(crate) use failure_detector::mix;
 pub use hot::HOT_SET_MAX;
 pub use profile::{Addresses, HOT_KEYS_MAX, Health, Load, NodeState, Own, Profile, WEIGHTS};
 pub use settings::Settings;

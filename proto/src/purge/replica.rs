@@ -9,9 +9,11 @@
 //! - At most [`ReplicaSettings::pushes_max`] pushes are in flight, and at most half are retries, so unreachable nodes
 //!   never delay others.
 //! - A node's known position only advances, unless the node restarts or the log is re-created.
+//! - The end of a push costs work in proportion to its PoP, and not to the mesh.
 //! - Nothing is kept of a node that is not in the view.
 
 mod compare;
+mod due_pops;
 mod push;
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,7 @@ use std::{
     sync::Arc,
 };
 
-use self::{compare::Compared, push::Push};
+use self::{compare::Compared, due_pops::DuePops, push::Push};
 use super::{Region, Stamp, Version};
 use crate::{
     NodeId,
@@ -40,13 +42,13 @@ pub struct ReplicaSettings {
     pub retry_ms: u64,
     /// Nodes per remote PoP that forward a push to the rest.
     pub relays_per_pop: usize,
-    /// Concurrent pushes.
+    /// Concurrent pushes. The default has room for the relays of 300 PoPs, and for 400 neighbours.
     pub pushes_max: usize,
 }
 
 impl Default for ReplicaSettings {
     fn default() -> Self {
-        Self { compare_ms: 1_000, retry_ms: 1_000, relays_per_pop: 2, pushes_max: 256 }
+        Self { compare_ms: 1_000, retry_ms: 1_000, relays_per_pop: 2, pushes_max: 1_024 }
     }
 }
 
@@ -115,8 +117,9 @@ pub struct Replica {
     pops: Vec<Vec<NodeId>>,
     /// Pushes in flight.
     pushes: BTreeMap<(Region, NodeId), Push>,
-    /// The PoP that is served first when not all can be.
-    turn: usize,
+    /// How many of those are retries.
+    retries: usize,
+    due_pops: DuePops,
     /// Comparisons in flight.
     comparing: BTreeMap<NodeId, Compared>,
     /// Nodes that were heard to be ahead of this one, and may be still.
@@ -126,8 +129,8 @@ pub struct Replica {
     /// When the next periodic comparison is due, and whether it is with a neighbour.
     compare_at_ms: u64,
     asks_neighbour: bool,
-    /// Round-robin cursors for neighbours and remote nodes.
-    last_asked: [Option<NodeId>; 2],
+    /// Round-robin cursors for neighbours and remote nodes. They begin at this node, so that nodes ask different ones.
+    last_asked: [NodeId; 2],
     is_level: bool,
 }
 
@@ -141,6 +144,8 @@ struct Peer {
     is_there: bool,
     /// Alive, so it is eligible for comparisons.
     is_usable: bool,
+    /// Periodic comparisons go only to partners.
+    is_partner: bool,
     may_relay: bool,
     rtt_us: Option<u32>,
     /// When it answered a push last.
@@ -172,13 +177,14 @@ impl Replica {
             peers: BTreeMap::new(),
             pops: Vec::new(),
             pushes: BTreeMap::new(),
-            turn: 0,
+            retries: 0,
+            due_pops: DuePops::default(),
             comparing: BTreeMap::new(),
             ahead: BTreeSet::new(),
             returned: VecDeque::new(),
             compare_at_ms: 0,
             asks_neighbour: true,
-            last_asked: [None; 2],
+            last_asked: [me; 2],
             is_level: false,
         }
     }
@@ -189,16 +195,16 @@ impl Replica {
         match input {
             Input::View(view) => {
                 self.see(&view);
-                self.push(now_ms, &mut out);
+                self.push_to_all(now_ms, &mut out);
                 self.compare(now_ms, &mut out);
             }
             Input::Applied(stamp) => {
                 self.stamp = stamp;
-                self.push(now_ms, &mut out);
+                self.push_to_all(now_ms, &mut out);
             }
             Input::Leads(region) => {
                 self.leads = region;
-                self.push(now_ms, &mut out);
+                self.push_to_all(now_ms, &mut out);
             }
             Input::Told { node, region, at } => {
                 // A node that does not know the log gets all of it.
@@ -210,7 +216,7 @@ impl Replica {
             }
             Input::Pushed { to, region, answered } => {
                 self.pushed(to, region, answered, now_ms);
-                self.push(now_ms, &mut out);
+                self.push_to_due(now_ms, &mut out);
             }
             Input::Compared { with, level } => {
                 self.compared(with, level);
@@ -223,7 +229,7 @@ impl Replica {
                 self.compare(now_ms, &mut out);
             }
             Input::Tick => {
-                self.push(now_ms, &mut out);
+                self.push_to_all(now_ms, &mut out);
                 self.compare(now_ms, &mut out);
             }
         }
@@ -284,6 +290,8 @@ impl Replica {
             peers.insert(*id, peer);
         }
         self.peers = peers;
+        self.due_pops.resize(self.pops.len());
+        self.choose_partners();
         let known = &self.peers;
         self.ahead.retain(|id| known.contains_key(id));
         self.returned.retain(|id| known.contains_key(id));
@@ -334,6 +342,7 @@ impl Peer {
             incarnation: 0,
             is_there: false,
             is_usable: false,
+            is_partner: false,
             may_relay: false,
             rtt_us: None,
             answered_ms: None,

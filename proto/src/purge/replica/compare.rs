@@ -2,13 +2,15 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
-use super::{Output, Peer, Replica, is_behind};
-use crate::NodeId;
+use super::{Output, Replica, is_behind};
+use crate::{NodeId, members::mix};
 
 /// Concurrent comparisons.
 pub(super) const COMPARISONS_MAX: usize = 4;
 /// Returned nodes queued for immediate comparison. Others wait for their turn, or until they are ahead.
 pub(super) const RETURNED_MAX: usize = 4;
+/// A node has this many partners in its PoP, and as many elsewhere. Each has its turn before its idle connection closes.
+pub(super) const PARTNERS: usize = 8;
 
 /// A comparison in flight.
 #[derive(Clone, Copy, Debug)]
@@ -42,10 +44,30 @@ impl Replica {
         if now_ms >= self.compare_at_ms && self.has_room() {
             let turn =
                 if self.has_usable(self.asks_neighbour) { self.asks_neighbour } else { !self.asks_neighbour };
-            if let Some(id) = self.next(turn, |this, id| !this.comparing.contains_key(id)) {
+            if let Some(id) = self.next(turn, |this, id| this.is_idle_partner(id)) {
                 self.asks_neighbour = !turn;
                 self.ask(id, now_ms, out);
                 self.compare_at_ms = now_ms + self.settings.compare_ms;
+            }
+        }
+    }
+
+    /// Picks the peers for periodic comparisons. The next nodes by id form a circle, so that no part of the mesh is closed in
+    /// itself. The others are scattered, so that any two nodes are only a few comparisons apart.
+    pub(super) fn choose_partners(&mut self) {
+        let me = self.me;
+        for peer in self.peers.values_mut() {
+            peer.is_partner = false;
+        }
+        for is_neighbour in [true, false] {
+            let next = self.usable_after(me, is_neighbour).next();
+            let rank = |id: NodeId| (Some(id) != next, mix(me, id), id);
+            let mut ranked = Vec::from_iter(self.usable_after(me, is_neighbour).map(rank));
+            if ranked.len() > PARTNERS {
+                ranked.select_nth_unstable(PARTNERS);
+            }
+            for (.., id) in ranked.into_iter().take(PARTNERS) {
+                self.peers.entry(id).and_modify(|peer| peer.is_partner = true);
             }
         }
     }
@@ -100,16 +122,20 @@ impl Replica {
     /// The next neighbour, or the next node elsewhere, that may be asked, in the order of ids.
     fn next(&mut self, neighbour: bool, may: impl Fn(&Self, &NodeId) -> bool) -> Option<NodeId> {
         let last = self.last_asked[usize::from(neighbour)];
-        let after = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let later = self.peers.range((after, Bound::Unbounded));
-        let mut round = later.chain(&self.peers);
-        let fits =
-            |(id, peer): &(&NodeId, &Peer)| peer.is_usable && peer.is_neighbour == neighbour && may(self, id);
-        let next = round.find(fits).map(|(id, _)| *id);
-        if next.is_some() {
-            self.last_asked[usize::from(neighbour)] = next;
-        }
-        next
+        let next = self.usable_after(last, neighbour).find(|id| may(self, id))?;
+        self.last_asked[usize::from(neighbour)] = next;
+        Some(next)
+    }
+
+    /// The usable neighbours, or the usable nodes elsewhere, in a circle of ids that begins after `last`.
+    fn usable_after(&self, last: NodeId, neighbour: bool) -> impl Iterator<Item = NodeId> {
+        let later = self.peers.range((Bound::Excluded(last), Bound::Unbounded));
+        let circle = later.chain(self.peers.range(..=last));
+        circle.filter(move |(_, peer)| peer.is_usable && peer.is_neighbour == neighbour).map(|(id, _)| *id)
+    }
+
+    fn is_idle_partner(&self, id: &NodeId) -> bool {
+        self.peers.get(id).is_some_and(|peer| peer.is_partner) && !self.comparing.contains_key(id)
     }
 
     fn ask(&mut self, with: NodeId, now_ms: u64, out: &mut Vec<Output>) {

@@ -25,32 +25,37 @@ struct Plan {
 }
 
 impl Replica {
-    /// Starts the pushes that are due.
-    pub(super) fn push(&mut self, now_ms: u64, out: &mut Vec<Output>) {
+    /// Starts the pushes that any PoP needs.
+    pub(super) fn push_to_all(&mut self, now_ms: u64, out: &mut Vec<Output>) {
+        if self.leads.is_some() {
+            for pop in 0..self.pops.len() {
+                self.due_pops.add(pop);
+            }
+            self.push_to_due(now_ms, out);
+        }
+    }
+
+    /// Starts one push of each due PoP in turn, while there is room. A retry that finds no room waits for the next tick.
+    pub(super) fn push_to_due(&mut self, now_ms: u64, out: &mut Vec<Output>) {
         let Some(region) = self.leads.clone() else { return };
         let Some(head) = self.stamp.get(&region).filter(|head| head.index > 0) else { return };
-        let mut room = self.settings.pushes_max.saturating_sub(self.pushes.len());
-        let again = self.pushes.values().filter(|push| push.is_again).count();
-        let mut room_again = (self.settings.pushes_max / 2).max(1).saturating_sub(again);
-        if room == 0 {
-            return;
-        }
-        let pops = self.pops.len();
-        let mut queues: VecDeque<VecDeque<Plan>> =
-            (0..pops).map(|at| self.plans((self.turn + at) % pops, &region, head, now_ms)).collect();
-        // One of each PoP in turn.
-        while let Some(mut plans) = queues.pop_front() {
-            let Some(plan) = plans.pop_front() else { continue };
-            if room == 0 {
-                self.turn = (self.turn + 1) % pops;
-                return;
-            }
-            if !plan.is_again || room_again > 0 {
-                room -= 1;
-                room_again -= usize::from(plan.is_again);
+        let retries_max = (self.settings.pushes_max / 2).max(1);
+
+        let mut planned: VecDeque<(usize, VecDeque<Plan>)> = VecDeque::new();
+        while self.pushes.len() < self.settings.pushes_max {
+            let due = self.due_pops.take().map(|pop| (pop, self.plans(pop, &region, head, now_ms)));
+            let Some((pop, mut plans)) = due.or_else(|| planned.pop_front()) else { break };
+            if let Some(plan) = plans.pop_front()
+                && (!plan.is_again || self.retries < retries_max)
+            {
                 self.begin(plan, &region, head, now_ms, out);
             }
-            queues.push_back(plans);
+            if !plans.is_empty() {
+                planned.push_back((pop, plans));
+            }
+        }
+        for (pop, _) in planned {
+            self.due_pops.add(pop);
         }
     }
 
@@ -77,7 +82,7 @@ impl Replica {
             }
         }
         if through_relays.len() > 1 {
-            let relays = self.relays(&through_relays, region, now_ms);
+            let relays = self.relays(pop, &through_relays, region, now_ms);
             if relays.is_empty() && !through_relays.iter().any(|id| self.peers[id].may_relay) {
                 directly.append(&mut through_relays);
             }
@@ -104,16 +109,10 @@ impl Replica {
     }
 
     /// Picks enough relays to bring the PoP's active ones up to the target.
-    fn relays(&self, nodes: &[NodeId], region: &Region, now_ms: u64) -> Vec<NodeId> {
-        let pop = nodes.first().and_then(|id| self.peers.get(id)).map(|peer| peer.pop);
-        let is_at_it = |((of, to), push): &(&(Region, NodeId), &Push)| {
-            let is_young = now_ms < push.began_ms + self.settings.retry_ms / 2;
-            of == region
-                && is_young
-                && !push.relay.is_empty()
-                && self.peers.get(to).map(|peer| peer.pop) == pop
-        };
-        let at_it = self.pushes.iter().filter(is_at_it).count();
+    fn relays(&self, pop: usize, nodes: &[NodeId], region: &Region, now_ms: u64) -> Vec<NodeId> {
+        let pushes = self.pops[pop].iter().filter_map(|id| self.pushes.get(&(region.clone(), *id)));
+        let is_young = |push: &Push| now_ms < push.began_ms + self.settings.retry_ms / 2;
+        let at_it = pushes.filter(|push| is_young(push) && !push.relay.is_empty()).count();
         let mut relays: Vec<NodeId> = nodes.iter().filter(|id| self.peers[id].may_relay).copied().collect();
         relays.sort_by_key(|id| {
             let peer = &self.peers[id];
@@ -135,11 +134,13 @@ impl Replica {
         out.push(Output::Push { to, region: region.clone(), after, relay: relay.clone() });
         let push = Push { began_ms: now_ms, aim, after, relay, is_again };
         self.pushes.insert((region.clone(), to), push);
+        self.retries += usize::from(is_again);
     }
 
     /// A push ended.
     pub(super) fn pushed(&mut self, to: NodeId, region: Region, answered: bool, now_ms: u64) {
         let Some(push) = self.pushes.remove(&(region.clone(), to)) else { return };
+        self.retries -= usize::from(push.is_again);
         let again_ms = now_ms + self.settings.retry_ms;
         let reached = self.reached.get(&region);
         let known = |id: &NodeId| reached.and_then(|nodes| nodes.get(id)).copied();
@@ -159,6 +160,7 @@ impl Replica {
         }
         let at = known(&to);
         if let Some(peer) = self.peers.get_mut(&to) {
+            self.due_pops.add(peer.pop);
             if answered {
                 peer.answered_ms = Some(now_ms);
             }

@@ -193,6 +193,54 @@ fn an_unresponsive_node_is_retried_at_a_fixed_rate_until_it_is_dead() {
 }
 
 #[test]
+fn the_end_of_a_push_plans_only_its_pop() {
+    let mut replica = leader(3, 1, 1, ReplicaSettings::default());
+    assert_eq!(pushes(&replica.handle(Input::Applied(stamp(2)), 0)).len(), 2);
+    replica.handle(pushed(id(2, 0), false), 0);
+    replica.handle(reported(id(1, 0), 2), 1_500);
+    assert_eq!(pushes(&replica.handle(pushed(id(1, 0), true), 1_500)), []);
+    assert_eq!(pushes(&replica.handle(Input::Tick, 1_500)), [(id(2, 0), vec![])]);
+}
+
+#[test]
+fn pops_that_found_no_room_come_before_one_that_has_had_its_push() {
+    let mut replica = leader(5, 1, 1, ReplicaSettings { pushes_max: 1, ..ReplicaSettings::default() });
+    let mut told = pushes(&replica.handle(Input::Applied(stamp(2)), 0));
+    for index in 2..6 {
+        let to = told.last().expect("a push is in flight").0;
+        assert_eq!(pushes(&replica.handle(Input::Applied(stamp(index + 1)), 0)), []);
+        replica.handle(reported(to, index), 0);
+        told.extend(pushes(&replica.handle(pushed(to, true), 0)));
+    }
+    assert_eq!(told, [1, 2, 3, 4, 1].map(|pop| (id(pop, 0), vec![])));
+}
+
+#[test]
+fn in_a_large_mesh_each_node_compares_with_a_few_and_all_are_close() {
+    let mesh = view(12, 12, |_| ());
+    let partners_of = |me: NodeId| {
+        let mut replica = Replica::new(me, ReplicaSettings::default());
+        let mut asked =
+            compares(&replica.handle(Input::View(Arc::new(View { me, ..View::clone(&mesh) })), 0));
+        for second in 1..100 {
+            let with = *asked.last().expect("it has asked");
+            asked.extend(compares(&replica.handle(Input::Compared { with, level: true }, second * 1_000)));
+        }
+        (me, BTreeSet::from_iter(asked))
+    };
+    let partners = BTreeMap::from_iter(mesh.members.keys().copied().map(partners_of));
+
+    for (me, own) in &partners {
+        assert_eq!(own.len(), 2 * compare::PARTNERS);
+        let mut near = BTreeSet::from([*me]);
+        for _ in 0..4 {
+            near = near.iter().flat_map(|node| partners[node].iter().chain([node])).copied().collect();
+        }
+        assert_eq!(near.len(), mesh.members.len(), "four comparisons lead to any node");
+    }
+}
+
+#[test]
 fn a_restarted_node_gets_the_push_again() {
     let mut replica = leader(2, 1, 5, ReplicaSettings::default());
     assert!(reached_by_all(&replica, 1, 5));
