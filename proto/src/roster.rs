@@ -157,20 +157,26 @@ impl Roster {
                 members.insert(*id, node.absent());
             }
         }
+        let absent =
+            Vec::from_iter(members.iter().filter(|(id, member)| **id != me && !member.status.is_in_ring()));
+        if absent.is_empty() {
+            return;
+        }
+
+        let live = members.values().filter(|member| member.status.is_in_ring());
+        let live = live.map(|member| &member.profile.ticket.claim);
+        let live_names = BTreeSet::from_iter(live.map(|claim| (&claim.region, &claim.name)));
         let is_unexpected = |id: &NodeId, claim: &Claim| {
-            let is_successor =
-                |other: &Member| other.status.is_in_ring() && other.profile.ticket.claim.shares_name(claim);
             self.removed.contains(id)
                 || self.revoked.contains(id)
                 || self.retired.iter().any(|region| region.as_str() == claim.region)
-                || members.values().any(is_successor)
+                || live_names.contains(&(&claim.region, &claim.name))
         };
-        let absent = members.iter().filter(|(id, member)| **id != me && !member.status.is_in_ring());
-        let unexpected: Vec<NodeId> = absent
-            .filter(|(id, member)| is_unexpected(id, &member.profile.ticket.claim))
-            .map(|(id, _)| *id)
-            .collect();
-        members.retain(|id, _| !unexpected.contains(id));
+        let unexpected =
+            absent.into_iter().filter(|(id, member)| is_unexpected(id, &member.profile.ticket.claim));
+        for id in Vec::from_iter(unexpected.map(|(id, _)| *id)) {
+            members.remove(&id);
+        }
     }
 }
 

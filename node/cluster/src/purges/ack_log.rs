@@ -99,9 +99,8 @@ impl AckLog {
 
     /// Like [`receipt`](Self::receipt), but waits until only dead and lagging nodes are missing, or until the deadline.
     pub async fn when_complete(&self, of: Version, deadline: Instant) -> Option<Receipt> {
-        let (mut generation, mut view) = (self.0.generation.subscribe(), self.0.view.clone());
+        let mut view = self.0.view.clone();
         loop {
-            generation.borrow_and_update();
             view.borrow_and_update();
             let receipt = self.receipt(of)?;
             if receipt.missing.iter().all(|node| self.is_lagging(node)) {
@@ -109,12 +108,23 @@ impl AckLog {
             }
             let news = async {
                 tokio::select! {
-                    advanced = generation.changed() => advanced.is_ok(),
+                    () = self.when_acknowledged(of, &receipt.missing) => true,
                     changed = view.changed() => changed.is_ok(),
                 }
             };
             if timeout_at(deadline, news).await != Ok(true) {
-                return Some(receipt);
+                return self.receipt(of);
+            }
+        }
+    }
+
+    /// Waits for one node after another, so that an acknowledgement costs a waiter one look, and not a whole receipt.
+    async fn when_acknowledged(&self, of: Version, nodes: &[NodeId]) {
+        let mut generation = self.0.generation.subscribe();
+        let is_awaited = |node: &NodeId| !self.is_lagging(node) && self.0.state.lock().lacks(node, of);
+        for node in nodes {
+            while is_awaited(node) {
+                generation.changed().await.expect("the log holds the sender");
             }
         }
     }
@@ -169,6 +179,15 @@ impl Acks {
         epoch == self.epoch
     }
 
+    /// Whether a node has yet to acknowledge an entry. No node acknowledges one of another epoch.
+    fn lacks(&self, node: &NodeId, of: Version) -> bool {
+        of.epoch == self.epoch && self.applied_ms(node, of).is_none()
+    }
+
+    fn applied_ms(&self, node: &NodeId, of: Version) -> Option<u64> {
+        self.nodes.get(node)?.when(of.index)
+    }
+
     fn receipt(&self, of: Version, view: &View) -> Option<Receipt> {
         if of.epoch != self.epoch {
             return None;
@@ -176,8 +195,7 @@ impl Acks {
         let committed_ms = self.committed.when(of.index);
         let mut receipt = Receipt::default();
         for (node, member) in &view.members {
-            let when_ms = self.nodes.get(node).and_then(|progress| progress.when(of.index));
-            match (when_ms, member.status) {
+            match (self.applied_ms(node, of), member.status) {
                 (Some(when_ms), _) => {
                     let after_ms =
                         committed_ms.map_or(0, |committed_ms| when_ms.saturating_sub(committed_ms));

@@ -170,15 +170,15 @@ impl Purges {
             let id = self.in_effect_from(id, self.0.parts.clock.wall_ms().saturating_sub(since_ms));
             let known = replication.acks.known(&id, since_ms);
             let view = replication.view.borrow();
-            let before = std::mem::take(&mut purge.receipt.applied);
-            let is_told = |name: &String| before.iter().any(|told| told.node == *name);
-            let new = known.applied.iter().map(|(node, after_ms)| (view.name_of(node), *after_ms));
-            let new: Vec<_> = new.filter(|(name, _)| !is_told(name)).collect();
-            purge.receipt.applied = before;
-            purge.receipt.applied.extend(new.into_iter().map(|(node, after_ms)| Applied { node, after_ms }));
-            let has_it = |name: &String| purge.receipt.applied.iter().any(|told| told.node == *name);
+            let mut has_it = BTreeSet::from_iter(purge.receipt.applied.iter().map(|told| told.node.clone()));
+            for (node, after_ms) in &known.applied {
+                let node = view.name_of(node);
+                if has_it.insert(node.clone()) {
+                    purge.receipt.applied.push(Applied { node, after_ms: *after_ms });
+                }
+            }
             let missing = known.missing.iter().map(|node| view.name_of(node));
-            purge.receipt.missing = missing.filter(|name| !has_it(name)).collect();
+            purge.receipt.missing = missing.filter(|name| !has_it.contains(name)).collect();
             purge.receipt.dead = dead(&view, &replication.acks, &purge.receipt.applied);
             purge.receipt.complete = purge.receipt.missing.is_empty();
             purge.receipt.fenced |=
@@ -200,6 +200,9 @@ pub(super) fn all_have(view: &View, receipt: &Receipt) -> bool {
 fn dead(view: &View, acks: &AckTracker, applied: &[Applied]) -> Vec<String> {
     let dead =
         view.members.iter().filter(|(id, member)| member.status == Status::Dead || acks.is_lagging(id));
-    let names: BTreeSet<&str> = dead.map(|(_, member)| member.profile.name()).collect();
-    names.into_iter().filter(|name| applied.iter().all(|at| at.node != *name)).map(str::to_owned).collect()
+    let mut names: BTreeSet<&str> = dead.map(|(_, member)| member.profile.name()).collect();
+    for told in applied {
+        names.remove(told.node.as_str());
+    }
+    names.into_iter().map(str::to_owned).collect()
 }
