@@ -279,7 +279,7 @@ impl Members {
         self.count() < self.settings.members_max
     }
 
-    /// Makes room for a remote node by evicting dead or departed ones.
+    /// Makes room for a remote node by evicting dead or departed ones, or else one that its PoP reports on.
     pub(super) fn has_room_met(&mut self, out: &mut Vec<Output>) -> bool {
         let has_room =
             |members: &Self| members.met.len() < MET_MAX && members.count() < members.settings.members_max;
@@ -289,7 +289,24 @@ impl Members {
             self.met.retain(|_, record| !record.is_out());
             self.forget(gone, out);
         }
+        if self.met.len() >= MET_MAX
+            && let Some(node) = self.oldest_sound_met()
+        {
+            self.met.remove(&node);
+        }
         has_room(self)
+    }
+
+    /// The remote node that was met first, among those whose record says no more than their PoP's summary.
+    fn oldest_sound_met(&self) -> Option<NodeId> {
+        let is_sound = |record: &Record| record.shown == Status::Alive && !record.needs_probes();
+        let mut sound = Vec::from_iter(self.met.iter().filter(|(_, record)| is_sound(record)));
+        sound.sort_by_key(|(_, record)| record.came_ms);
+        let is_listed = |(node, record): &(&NodeId, &Record)| {
+            let listed = self.remote_pops.standing(node, &record.profile().place());
+            listed.is_some_and(|listed| listed.status == Status::Alive)
+        };
+        sound.into_iter().find(is_listed).map(|(node, _)| *node)
     }
 
     fn notice_full(&mut self, out: &mut Vec<Output>) {

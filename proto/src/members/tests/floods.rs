@@ -108,3 +108,24 @@ fn no_more_nodes_are_in_the_ring_on_hearsay_than_could_be_greeted() {
     fixture.feed(Input::Roster((100..2_000).map(|number| entry(profile(number), Status::Alive)).collect()));
     assert_eq!(fixture.ring().len(), crate::members::ROSTER_MAX + 1);
 }
+
+#[test]
+fn a_node_that_refuses_is_suspected_however_many_others_were_called() {
+    let mut fixture = Fixture::begins();
+    for first in [1_000, 2_000, 3_000] {
+        let pop = format!("p{first}");
+        let numbers = first..first + 500;
+        let nodes = numbers.clone().map(|number| entry(profile_in(number, "eu", &pop), Status::Alive));
+        let summary = summary_of_par(1, &Vec::from_iter(nodes));
+        fixture.feed(Input::Summary { from: id(first), summary: Arc::new(PopSummary { pop, ..summary }) });
+        fixture.feed(Input::LinkFailed { node: id(first), refused: true });
+        numbers.skip(1).for_each(|number| fixture.link_works(number));
+    }
+    fixture.feed(Input::LinkFailed { node: id(3_499), refused: true });
+
+    for number in [1_000, 2_000, 3_000, 3_499] {
+        assert_eq!(fixture.status(number), Some(Status::Suspect), "{number}");
+    }
+    assert_eq!(fixture.status(1_001), Some(Status::Alive), "its PoP still lists it");
+    assert_eq!(fixture.members.met.len(), MET_MAX);
+}
