@@ -19,6 +19,8 @@ pub trait Caller: Send + Sync + 'static {
         expected: Option<NodeId>,
     ) -> BoxFuture<'_, Result<Greeting, AskError>>;
     fn revoke(&self, nodes: BTreeSet<NodeId>);
+    /// Names the shields of this node's region, to which connections are opened before the first fetch.
+    fn set_shields(&self, shields: Vec<NodeId>);
 }
 
 impl Caller for Link {
@@ -36,5 +38,9 @@ impl Caller for Link {
 
     fn revoke(&self, nodes: BTreeSet<NodeId>) {
         Self::revoke(self, nodes);
+    }
+
+    fn set_shields(&self, shields: Vec<NodeId>) {
+        *self.0.shields.lock() = shields;
     }
 }

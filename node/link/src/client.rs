@@ -28,7 +28,7 @@ use super::{
     peers::PeerEntry,
     settings::{Carrier, Peer},
     slots::{Slot, Slots},
-    warm::SPARES_IN_USE,
+    warm::{Demand, SPARES_IN_USE},
 };
 
 /// TCP backs off after repeated losses. While its peer answers pings, a connection gets this many silence timeouts.
@@ -211,7 +211,8 @@ impl Inner {
         let request = request.map_err(|kind| kind.of(to.id))?;
         let far_tcp = self.tcp_address(to);
         if far_tcp.is_some() {
-            *peer.fetched.lock() = Some(std::time::Instant::now());
+            let mut demand = peer.demand.lock();
+            *demand = Some(Demand::after_fetch(*demand, peer.asking.taken(), std::time::Instant::now()));
         }
         let outbound = OutboundRequest {
             to,

@@ -114,6 +114,8 @@ struct Inner {
     peers: Peers,
     detours: detour::Detours,
     view: OnceLock<watch::Receiver<Arc<View>>>,
+    /// The shields of this node's region.
+    shields: Mutex<Vec<NodeId>>,
     spare_taken: Notify,
     tls: tls::Configs,
     endpoint: quinn::Endpoint,
@@ -181,6 +183,7 @@ impl Link {
             peers: Peers::new(limits, settings.requests_max),
             detours: detour::Detours::default(),
             view: OnceLock::new(),
+            shields: Mutex::default(),
             spare_taken: Notify::new(),
             tls,
             endpoint,

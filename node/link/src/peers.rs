@@ -23,6 +23,7 @@ use super::{
     pool::Pool,
     settings::Limits,
     slots::Slots,
+    warm::Demand,
 };
 
 /// The limit of concurrent calls to one peer.
@@ -57,8 +58,10 @@ pub(super) struct PeerEntry {
     /// Permits for fetches from another PoP that wait for a new TCP connection.
     pub(super) awaiting_dial: Semaphore,
     pub(super) tcp: Mutex<TcpState>,
-    /// The time of the last fetch from it, if it is in another PoP.
-    pub(super) fetched: Mutex<Option<Instant>>,
+    /// The recent fetches from it, if it is in another PoP.
+    pub(super) demand: Mutex<Option<Demand>>,
+    /// Spare connections that have opened since the last failure.
+    pub(super) spares_opened: AtomicUsize,
     /// Spare connections that are being opened or pinged.
     pub(super) warming: AtomicUsize,
     /// When it last answered the ping of a late fetch.
@@ -79,6 +82,7 @@ impl PeerEntry {
     pub(super) fn doubt_tcp(&self) {
         self.pool.clear();
         self.tcp.lock().set(TcpState::Unknown);
+        self.spares_opened.store(0, Relaxed);
     }
 
     /// Gives up TCP, which has been silent while QUIC worked.
@@ -135,7 +139,8 @@ impl Peers {
             control_dials: Semaphore::new(super::HANDSHAKES_PER_ADDRESS_MAX - DIALS_MAX),
             awaiting_dial: Semaphore::new(2 * DIALS_MAX),
             tcp: Mutex::default(),
-            fetched: Mutex::default(),
+            demand: Mutex::default(),
+            spares_opened: AtomicUsize::new(0),
             warming: AtomicUsize::new(0),
             detour: AtomicUsize::new(0),
             pinged: tokio::sync::Mutex::default(),

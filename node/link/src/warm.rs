@@ -1,10 +1,17 @@
 //! Keeps spare TCP connections to other PoPs open, so that a miss waits for no handshake.
 //!
-//! The peers of recent fetches come first, and then the nearest shields. A ping keeps a spare connection open at the
-//! peer and at firewalls on the way.
+//! | peer | spare connections |
+//! | --- | --- |
+//! | one that this node has fetched from lately | as many as those fetches needed at once |
+//! | a shield of this node's region | enough for a first download |
+//! | any other | none |
+//!
+//! A ping keeps a spare connection open at the peer and at firewalls on the way. After a failure, spares are opened one at a time,
+//! and each success allows one more at once. A peer that is short of CPU thus gets fewer handshakes, not more.
 
 use std::{
     cmp::Reverse,
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
@@ -26,9 +33,9 @@ use super::{
 };
 
 const PLAN_EVERY: Duration = Duration::from_secs(1);
-/// Spare connections to a peer in use: enough for the files of a cold page.
+/// The most spare connections to a peer in use: enough for the files of a cold page.
 pub(super) const SPARES_IN_USE: usize = 32;
-/// Spare connections to any other shield of a small mesh: enough for the blocks of one download.
+/// Spare connections to each of one or two shields: enough for the blocks of one download. More shields share twice as many.
 pub(super) const SPARES: usize = 8;
 /// One is ready while the other is pinged.
 const SPARES_MIN: usize = 2;
@@ -37,10 +44,38 @@ const SPARES_MAX: usize = 256;
 /// A peer is in use for this long after a fetch.
 const IN_USE_FOR: Duration = Duration::from_secs(600);
 
-struct Target {
+/// The recent fetches from a peer in another PoP.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Demand {
+    latest: Instant,
+    /// The most fetches that were under way at once, and when.
+    peak: usize,
+    peak_at: Instant,
+}
+
+impl Demand {
+    /// The demand after a fetch has begun, with which so many are under way.
+    pub(super) fn after_fetch(before: Option<Self>, under_way: usize, now: Instant) -> Self {
+        match before {
+            Some(before) if under_way < before.peak && now < before.peak_at + IN_USE_FOR => {
+                Self { latest: now, ..before }
+            }
+            _ => Self { latest: now, peak: under_way, peak_at: now },
+        }
+    }
+}
+
+/// Why a peer gets spare connections.
+#[derive(Clone, Copy)]
+struct Reason {
+    demand: Option<Demand>,
+    is_shield: bool,
+}
+
+pub(super) struct Target {
     peer: Arc<PeerEntry>,
     addresses: Addresses,
-    spares: usize,
+    pub(super) spares: usize,
 }
 
 impl Inner {
@@ -70,31 +105,39 @@ impl Inner {
         }
     }
 
-    fn targets(&self, view: &View) -> Vec<Target> {
+    pub(super) fn targets(&self, view: &View) -> Vec<Target> {
         let here = &self.auth.identity.ticket.claim;
+        let shields = self.shields.lock().clone();
+        let mut ids = BTreeSet::from_iter(self.peers.all().iter().map(|peer| peer.id));
+        ids.extend(&shields);
+
         let mut wanted = Vec::new();
-        for (id, member) in &view.members {
-            let (there, peer) = (&member.profile.ticket.claim, self.peers.get(*id));
+        for id in ids {
+            let Some(member) = view.members.get(&id) else { continue };
+            let peer = self.peers.get(id);
             if member.status != Status::Alive {
-                // Its failures say nothing about TCP.
-                peer.inspect(|peer| *peer.tcp.lock() = TcpState::Unknown);
+                if let Some(peer) = peer {
+                    // Its failures say nothing about TCP.
+                    *peer.tcp.lock() = TcpState::Unknown;
+                }
                 continue;
             }
-            let fetched = peer.and_then(|peer| *peer.fetched.lock()).filter(|at| at.elapsed() < IN_USE_FOR);
-            if !here.shares_pop(there) && (fetched.is_some() || there.may_shield) {
-                let distance = (there.region != here.region, member.rtt_us.unwrap_or(u32::MAX));
-                wanted.push((Reverse(fetched), distance, *id));
+            let demand = peer.and_then(|peer| *peer.demand.lock());
+            let demand = demand.filter(|demand| demand.latest.elapsed() < IN_USE_FOR);
+            let is_shield = shields.contains(&id);
+            if !here.shares_pop(&member.profile.ticket.claim) && (demand.is_some() || is_shield) {
+                wanted.push((Reason { demand, is_shield }, self.peers.of(id), member.profile.addresses));
             }
         }
-        wanted.sort_unstable();
-        let in_use = wanted.partition_point(|(Reverse(fetched), ..)| fetched.is_some());
-        let spares = spares(in_use, wanted.len(), self.fair_share().min(self.settings.requests_max));
-        let target = |((_, _, id), spares)| Target {
-            peer: self.peers.of(id),
-            addresses: view.members[&id].profile.addresses,
-            spares,
-        };
-        wanted.into_iter().zip(spares).map(target).collect()
+        wanted.sort_by_key(|(reason, ..)| Reverse(reason.demand.map(|demand| demand.latest)));
+
+        let reasons = Vec::from_iter(wanted.iter().map(|(reason, ..)| *reason));
+        let spares = spares(&reasons, self.fair_share().min(self.settings.requests_max));
+        wanted
+            .into_iter()
+            .zip(spares)
+            .map(|((_, peer, addresses), spares)| Target { peer, addresses, spares })
+            .collect()
     }
 
     async fn open_spare(self: Arc<Self>, peer: Arc<PeerEntry>, addresses: Addresses) {
@@ -109,10 +152,12 @@ impl Inner {
             Ok(framed) => {
                 peer.tcp.lock().set(TcpState::Working);
                 peer.pool.insert(Idle::unused(framed, addresses.mesh));
+                peer.spares_opened.fetch_add(1, Relaxed);
             }
             Err(kind) => {
                 tracing::debug!(node = %peer.id, %kind, "TCP does not reach a peer, so fetches take QUIC");
                 peer.tcp.lock().fail(&kind);
+                peer.spares_opened.store(0, Relaxed);
                 let fallback = peer.tcp.lock().fallback();
                 if let Some(of) = fallback {
                     // This keeps the fallback warm instead.
@@ -144,7 +189,10 @@ impl Target {
     fn missing(&self) -> usize {
         let (state, warming) = (*self.peer.tcp.lock(), self.peer.warming.load(Relaxed));
         match state {
-            TcpState::Working => self.spares.saturating_sub(self.peer.pool.len() + warming),
+            TcpState::Working => {
+                let at_once_max = 1 + self.peer.spares_opened.load(Relaxed);
+                self.spares.saturating_sub(self.peer.pool.len()).min(at_once_max).saturating_sub(warming)
+            }
             TcpState::Failed { retry_at: until, .. } | TcpState::Stalled { until }
                 if Instant::now() < until =>
             {
@@ -155,29 +203,48 @@ impl Target {
     }
 }
 
-/// The spare connections for each of `all` peers, of which the first are `in_use`. Those stay targets even without a
-/// spare, so that TCP is retried.
-fn spares(in_use: usize, all: usize, each_max: usize) -> impl Iterator<Item = usize> {
+/// The spare connections for each peer, within all limits. A peer stays a target even without a spare, so that TCP is retried.
+fn spares(reasons: &[Reason], each_max: usize) -> Vec<usize> {
+    let in_use = reasons.iter().filter(|reason| reason.demand.is_some()).count();
+    let shields = reasons.iter().filter(|reason| reason.is_shield).count();
     let mut left = SPARES_MAX;
-    (0..all).map_while(move |nth| {
-        let even = if nth < in_use { SPARES_MAX / in_use } else { (2 * SPARES / all).min(SPARES) };
-        let spares = even.clamp(SPARES_MIN, SPARES_IN_USE).min(each_max).min(left);
+    let of_peer = |reason: &Reason| {
+        let for_demand = reason.demand.map_or(0, |demand| demand.peak.min(SPARES_MAX / in_use));
+        let for_shield = if reason.is_shield { (2 * SPARES / shields).min(SPARES) } else { 0 };
+        let spares = for_demand.max(for_shield).clamp(SPARES_MIN, SPARES_IN_USE).min(each_max).min(left);
         left -= spares;
-        (spares > 0 || nth < in_use).then_some(spares)
-    })
+        spares
+    };
+    reasons.iter().map(of_peer).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const SHIELD: Reason = Reason { demand: None, is_shield: true };
+
+    fn in_use(peak: usize) -> Reason {
+        Reason { demand: Some(Demand::after_fetch(None, peak, Instant::now())), is_shield: false }
+    }
+
     #[test]
-    fn spares_go_to_peers_in_use_first_and_are_bounded() {
-        assert!(spares(0, 2, 100).eq([8, 8]));
-        assert!(spares(2, 7, 100).eq([32, 32, 2, 2, 2, 2, 2]));
-        assert!(spares(1, 5_000, 0).eq([0]));
-        for in_use in [0, 10, 100, 1_000] {
-            assert_eq!(spares(in_use, 1_000, 100).sum::<usize>(), SPARES_MAX);
+    fn spares_follow_the_fetches_at_once_and_are_bounded() {
+        assert_eq!(spares(&[SHIELD; 2], 100), [8, 8]);
+        assert_eq!(spares(&[SHIELD; 5], 100), [3; 5]);
+        assert_eq!(spares(&[in_use(1), in_use(12), in_use(500), SHIELD], 100), [2, 12, 32, 8]);
+        assert_eq!(spares(&[in_use(12)], 0), [0]);
+        for peers in [8, 128, 1_000] {
+            assert_eq!(spares(&vec![in_use(500); peers], 100).iter().sum::<usize>(), SPARES_MAX);
         }
+    }
+
+    #[test]
+    fn a_burst_is_remembered_for_ten_minutes() {
+        let began = Instant::now();
+        let burst = Demand::after_fetch(None, 20, began);
+        let soon = Demand::after_fetch(Some(burst), 1, began + IN_USE_FOR / 2);
+        let later = Demand::after_fetch(Some(soon), 3, began + IN_USE_FOR);
+        assert_eq!((soon.peak, later.peak), (20, 3));
     }
 }

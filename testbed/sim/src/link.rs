@@ -223,6 +223,9 @@ impl Caller for Link {
     fn revoke(&self, nodes: BTreeSet<NodeId>) {
         self.state.lock().revoked = nodes;
     }
+
+    /// The simulated network has no spare connections.
+    fn set_shields(&self, _: Vec<NodeId>) {}
 }
 
 /// Opens a connection to whichever node listens on that machine. A closed port says so only over TCP.

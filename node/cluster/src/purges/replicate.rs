@@ -122,6 +122,8 @@ impl Replicator {
     fn publish_roster(&self, catalog: &Catalog) {
         let (parts, roster) = (&self.0.parts, Arc::new(Roster::of(catalog)));
         parts.link.revoke(roster.revoked.iter().copied().filter(|node| *node != self.0.me).collect());
+        let shields = roster.voters_of(&self.0.own).iter().copied();
+        parts.link.set_shields(shields.filter(|node| *node != self.0.me).collect());
         parts.gossip.expect(Arc::clone(&roster));
         parts.roster.send_replace(roster);
         parts.leases.publish();

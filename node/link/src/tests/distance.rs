@@ -56,6 +56,7 @@ impl Pair {
             hot: Arc::default(),
             pops: Arc::default(),
         };
+        edge.link.set_shields(vec![shield.identity.id]);
         edge.link.follow(watch::channel(Arc::new(view)).1);
         Self { edge, shield, firewall }
     }
@@ -144,6 +145,23 @@ async fn the_first_fetch_and_one_beside_downloads_find_a_warm_connection() {
     assert_eq!(pair.over_tcp(1).await, 1);
     assert_eq!(pair.peer().counters.reuses.get(), SPARES as u64 + 1);
     assert!(pair.peer().path_stats().rtt.is_some());
+}
+
+#[tokio::test]
+async fn a_durable_node_that_is_no_shield_gets_spares_only_by_its_fetches() {
+    let pair = Pair::start(roomy(), Tcp::Passes).await;
+    pair.edge.link.set_shields(Vec::new());
+    let link = &pair.edge.link.0;
+    let spares = || {
+        let view = link.view.get().expect("it follows one").borrow().clone();
+        Vec::from_iter(link.targets(&view).iter().map(|target| target.spares))
+    };
+    assert!(spares().is_empty());
+    pair.over_tcp(1).await;
+    assert_eq!(spares(), [2]);
+    let _downloads = pair.begin(5, 1_000).await;
+    assert_eq!(spares(), [5]);
+    eventually(|| pair.peer().pool.len() >= 5).await;
 }
 
 #[tokio::test]

@@ -9,6 +9,8 @@ async fn pops_keep_tcp_warm_with_the_chosen_congestion_control_and_show_their_pa
     require("ss");
     let origin = VersionedOrigin::start().await;
     let mesh = Mesh::builder().origin(origin.origin.url()).pop("eu", "lon", 1).pop("eu", "ams", 1);
+    // With a third node all are shields.
+    let mesh = mesh.pop("eu", "par", 1);
     // Every kernel allows Reno.
     let mesh = mesh.args_of("ams-1", &["--set", "node.tcp_congestion=reno"]);
     let mesh = mesh.args_of("lon-1", &["--set", "node.tcp_congestion=unheard"]).start().await;
@@ -31,8 +33,10 @@ async fn pops_keep_tcp_warm_with_the_chosen_congestion_control_and_show_their_pa
 
     for (route, at) in [("status", ""), ("peers", ""), ("mesh", "/nodes/1/report/status")] {
         let answer = lon.admin_json(&format!("/v1/{route}")).await;
-        let path = answer.pointer(&format!("{at}/paths/0")).unwrap_or_else(|| panic!("{answer}"));
-        assert_eq!((&path["node"], &path["fallback"]), (&json!("ams-1"), &json!(false)));
+        let paths = answer.pointer(&format!("{at}/paths")).and_then(|paths| paths.as_array());
+        let path = paths.into_iter().flatten().find(|path| path["node"] == "ams-1");
+        let path = path.unwrap_or_else(|| panic!("{answer}"));
+        assert_eq!(path["fallback"], false);
         assert!(path["rtt_us"].is_u64() && path["loss_ratio"].is_number() && path["in_bytes_per_s"].is_u64());
     }
     let status = try_command(lon, &["status"]).await.stdout;
