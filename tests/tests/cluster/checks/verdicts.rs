@@ -83,3 +83,21 @@ async fn thousands_of_hosts_cost_a_bounded_number_of_requests_and_hide_no_other_
     assert_finding(&findings, &["warning 2745 more hosts were not requested"]);
     assert!((1..256).contains(&origin.total()), "{}", origin.total());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_change_only_five_nodes_ask_the_origin_and_each_region_is_among_them() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("page")).await;
+    let mesh = Mesh::builder().pop("eu", "lon", 5).pop("us", "nyc", 1).patient().start().await;
+    mesh.converged().await;
+    let node = mesh.node("lon-1");
+    let change: Value =
+        serde_json::from_str(&set(node, "shop", &service("shop", &origin), &["--json"]).await).unwrap();
+    let check = &change["check"];
+    assert_eq!(json!([check["verdict"], check["nodes"], origin.total()]), json!(["passed", 6, 5]), "{check}");
+    let (asked, others) = (&check["results"][0], &check["results"][1]);
+    assert_eq!((&asked["status"], &asked["nodes"][4]), (&json!(200), &json!("nyc-1")), "{check}");
+    assert_eq!(others["text"], "the node has the service, and leaves the origin's check to others");
+
+    node.admin_json("/v1/services/shop/check").await;
+    assert_eq!(origin.total(), 5 + 6, "a check that an operator asks for tries each node's way");
+}

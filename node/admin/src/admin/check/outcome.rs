@@ -168,6 +168,9 @@ impl Outcome {
                 ("the body is not what its `Content-Encoding` says", "remove the edit of that header")
             }
             "basic-auth" if self.state == Passed => ("it asks for a password", ""),
+            _ if self.state == Passed && self.ends_at_node() => {
+                ("the node has the service, and leaves the origin's check to others", "")
+            }
             _ if self.state == Passed => ("it answers {status}", ""),
             "unknown-host" => (
                 "no service of the node has the host",

@@ -76,11 +76,19 @@ pub struct CheckResult {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Parameters {
     /// The `id` of a change. The check waits up to five seconds for all nodes to apply it, and ten for new
-    /// certificates.
+    /// certificates. At most five nodes then ask the origin.
     after: Option<String>,
     /// A host of the service and a path, such as `example.org/api/`, to request in place of the front pages. Only a token that
     /// may edit the service can give it.
     page: Option<String>,
+}
+
+/// The nodes that pass a check's requests on to the origin.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OriginAskers {
+    All,
+    /// Every change is checked, and must not load the origin by the size of the mesh.
+    Sample,
 }
 
 pub(crate) async fn check(
@@ -90,6 +98,7 @@ pub(crate) async fn check(
     Params(Parameters { after, page }): Params<Parameters>,
 ) -> Answer<Json<CheckReport>> {
     permit.demand(&name)?;
+    let askers = if after.is_some() { OriginAskers::Sample } else { OriginAskers::All };
     if let Some(id) = after {
         api.applied(purge::id(&id)?).await;
         api.state.editor.settle(&name).await;
@@ -97,7 +106,7 @@ pub(crate) async fn check(
     }
     api.state.known_service(&name)?;
     let page = page.map(|page| api.state.chosen_page(&permit, &name, &page)).transpose()?;
-    api.state.check_hosts(Some(&name), page).await.map(Json)
+    api.state.check_hosts(Some(&name), page, askers).await.map(Json)
 }
 
 impl AdminState {
@@ -127,10 +136,15 @@ impl AdminState {
 
     /// Checks the front pages of one service, or of all.
     pub(crate) async fn check_front_pages(&self, service: Option<&str>) -> Answer<CheckReport> {
-        self.check_hosts(service, None).await
+        self.check_hosts(service, None, OriginAskers::All).await
     }
 
-    async fn check_hosts(&self, service: Option<&str>, only: Option<Page>) -> Answer<CheckReport> {
+    async fn check_hosts(
+        &self,
+        service: Option<&str>,
+        only: Option<Page>,
+        askers: OriginAskers,
+    ) -> Answer<CheckReport> {
         let checker = self.checker()?;
         let mut hosts = only.as_ref().map_or_else(|| self.hosts_of(service), |page| vec![page.host.clone()]);
         let mut pending = self.certificates.pending();
@@ -139,7 +153,12 @@ impl AdminState {
         let pages = only.map_or_else(|| hosts.iter().map(|host| Page::of(host)).collect(), |page| vec![page]);
         let run = async {
             let _permit = checker.reports.acquire().await;
-            let survey = self.survey_of(service, &pages).await;
+            let mut survey = self.survey_of(service, &pages).await;
+            if askers == OriginAskers::Sample
+                && let Some(page) = pages.first()
+            {
+                survey.sample_origin_of(page);
+            }
             let mut all = survey.everywhere(&pages, Depth::Origin).await;
             resolve_redirects(&mut all).await;
             causes::unify(&mut all, &self.service_views());
@@ -225,7 +244,8 @@ fn results(survey: &Survey<'_>, all: Vec<Seen>) -> Vec<CheckResult> {
 
 /// Allows for the ways in which a check differs from a visitor.
 fn weigh(survey: &Survey<'_>, Seen { node, address, page, outcome, .. }: Seen) -> Outcome {
-    let Some((_, listeners)) = survey.nodes.iter().find(|(id, _)| *id == node) else { return outcome };
+    let Ok(index) = survey.nodes.binary_search_by_key(&node, |(id, _)| *id) else { return outcome };
+    let listeners = &survey.nodes[index].1;
     let is_hidden = address.is_none() && listeners.is_loopback_only() && !listeners.is_behind_proxy();
     let state = match (outcome.state, &*outcome.code, outcome.status) {
         // Only the proxy may be admitted to the port.

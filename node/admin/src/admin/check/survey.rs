@@ -4,7 +4,7 @@
 //! node whose own network is at fault accuses nobody.
 
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     net::IpAddr,
     sync::Arc,
     time::Duration,
@@ -27,6 +27,8 @@ use super::{
 use crate::admin::AdminState;
 
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A sample has as many nodes as a region has shields by default.
+const SAMPLE_NODES: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Page {
@@ -51,6 +53,8 @@ pub(super) struct Survey<'a> {
     /// By id.
     pub nodes: Vec<(NodeId, Listeners)>,
     pub missing: Vec<Missing>,
+    /// Only these nodes pass their requests on to the origin. With `None`, all do.
+    sample: Option<Vec<NodeId>>,
 }
 
 impl Page {
@@ -75,7 +79,7 @@ impl AdminState {
         let ask = |id| async move { (id, self.relay(id, call.clone(), CALL_TIMEOUT).await) };
         let mut answers = ask_each(live.collect(), ask).await;
         answers.sort_by_key(|(id, _)| *id);
-        let mut survey = Survey { state: self, view, nodes: Vec::new(), missing: Vec::new() };
+        let mut survey = Survey { state: self, view, nodes: Vec::new(), missing: Vec::new(), sample: None };
         for (id, answer) in answers {
             match answer {
                 Ok(listeners) => survey.nodes.push((id, listeners)),
@@ -91,6 +95,26 @@ impl AdminState {
 impl Survey<'_> {
     pub fn claim(&self, node: &NodeId) -> &Claim {
         &self.view.members[node].profile.ticket.claim
+    }
+
+    /// Lets only a few nodes go on to the origin of this page: shields before others, and one of each region in turn.
+    pub fn sample_origin_of(&mut self, page: &Page) {
+        let catalog = self.state.records.catalog();
+        let shields = catalog.shields().flat_map(|(_, _, shields)| &shields.0);
+        let shields = BTreeSet::from_iter(shields.map(|shield| shield.node));
+        let mut nodes = Vec::from_iter(self.nodes.iter().map(|(id, _)| *id));
+        nodes.retain(|id| self.needs_origin(id, page));
+        nodes.sort_by_key(|id| !shields.contains(id));
+
+        let mut counts = BTreeMap::<&str, usize>::new();
+        let mut ranked = Vec::new();
+        for id in nodes {
+            let count = counts.entry(&self.claim(&id).region).or_default();
+            ranked.push((*count, id));
+            *count += 1;
+        }
+        ranked.sort_unstable();
+        self.sample = Some(ranked.into_iter().take(SAMPLE_NODES).map(|(_, id)| id).collect());
     }
 
     /// Visits all nodes, and compares what the origins answer them.
@@ -204,17 +228,19 @@ impl Survey<'_> {
         [first].into_iter().chain(second).collect()
     }
 
-    /// With a `shield_region`, the nodes of other regions need not reach the origin, unless they serve a staged change.
     fn depth_at(&self, seen: &Seen, wanted: Depth) -> Depth {
-        let Some(services) = self.state.edge.as_ref().map(Edge::current_services) else {
-            return wanted;
+        let is_sampled = self.sample.as_ref().is_none_or(|sample| sample.contains(&seen.node));
+        if is_sampled && self.needs_origin(&seen.node, &seen.page) { wanted } else { Depth::Node }
+    }
+
+    /// With a `shield_region`, the nodes of other regions need not reach the origin, unless they serve a staged change.
+    fn needs_origin(&self, node: &NodeId, page: &Page) -> bool {
+        let Some(services) = self.state.edge.as_ref().map(Edge::current_services) else { return true };
+        let service = services.for_authority(&page.host).filter(|service| service.staged().is_none());
+        let Some(region) = service.and_then(|service| service.settings.shield_region.as_ref()) else {
+            return true;
         };
-        let service = services.for_authority(&seen.page.host).filter(|service| service.staged().is_none());
-        let region =
-            service.and_then(|service| service.settings.shield_region.as_ref()).map(|region| region.as_str());
-        let is_there = |node| Some(self.claim(node).region.as_str()) == region;
-        let is_shielded =
-            region.is_some() && !is_there(&seen.node) && self.nodes.iter().any(|(id, _)| is_there(id));
-        if is_shielded { Depth::Node } else { wanted }
+        let is_there = |node: &NodeId| self.claim(node).region == region.as_str();
+        is_there(node) || !self.nodes.iter().any(|(id, _)| is_there(id))
     }
 }
