@@ -5,8 +5,8 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use aws_lc_rs::hmac;
 use futures_util::FutureExt;
 use quinn::{
-    ConnectionError, Endpoint, EndpointConfig, IdleTimeout, Incoming, RecvStream, SendStream, ServerConfig,
-    TransportConfig, VarInt,
+    ConnectionError, Endpoint, EndpointConfig, IdleTimeout, Incoming, MtuDiscoveryConfig, RecvStream,
+    SendStream, ServerConfig, TransportConfig, VarInt,
     crypto::{
         CryptoError, HmacKey,
         rustls::{HandshakeData, QuicServerConfig},
@@ -51,6 +51,9 @@ const CONTROL_STREAMS_MAX: u32 = 8;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The buffer for handshakes that await acceptance, which is normally immediate.
 const INCOMING_BYTES_MAX: u64 = 1 << 20;
+/// The search for a path's largest packet ends at a smaller step. Each probe is a full packet of padding in front of a page, and this
+/// leaves two of them on Ethernet instead of four.
+const MTU_STEP_BYTES_MIN: u16 = 64;
 /// How long to wait for connection closes to be delivered.
 const END_TIME: Duration = Duration::from_secs(1);
 
@@ -145,8 +148,11 @@ impl HmacKey for ResetKey {
 
 fn transport(limits: &Limits) -> TransportConfig {
     let silence = IdleTimeout::try_from(limits.idle_timeout.max(SILENCE_MAX)).ok();
+    let mut mtu_discovery = MtuDiscoveryConfig::default();
+    mtu_discovery.minimum_change(MTU_STEP_BYTES_MIN);
     let mut transport = TransportConfig::default();
     transport
+        .mtu_discovery_config(Some(mtu_discovery))
         .congestion_controller_factory(congestion::controller_for_visitors())
         .max_idle_timeout(silence)
         .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_max))
