@@ -8,10 +8,10 @@ import './style/layout.css';
 import './style/parts.css';
 import './style/site.css';
 import './people/people.css';
-import { refresh, usePoll, useWarnings } from './api.js';
+import { query, refresh, usePoll, useWarnings } from './api.js';
 import { moment, plural } from './format.js';
 import { menuOf } from './menu.js';
-import { failingOrigins, popsOf, problemsOf } from './mesh.js';
+import { REPORTS_MAX, failingOrigins, nodeCountOf, popsOf, popsOfLargeMesh, problemsOf } from './mesh.js';
 import { Join, SignIn, SsoReturn, isSsoReturn, signOut } from './pages/sign-in.jsx';
 import { Failure, Prose, Tabs } from './parts/basics.jsx';
 import { May } from './parts/forms.jsx';
@@ -44,25 +44,42 @@ function Session() {
   );
 }
 
-function useMesh(status, caller) {
+/** The pages on which a person can open another PoP of a large mesh. */
+const PAGES_OF_NODES = ['network', 'certificates'];
+
+/** The page of nodes to ask for. A small mesh fits on one. */
+function pageOfNodes(status, route) {
+  if (!status?.mesh || nodeCountOf(status.mesh) <= REPORTS_MAX) return { limit: REPORTS_MAX };
+  const opened = PAGES_OF_NODES.includes(route.page) ? route : {};
+  return { pop: opened.pop || `${status.region}/${status.pop}`, limit: REPORTS_MAX, after: opened.after };
+}
+
+function useMesh(status, caller, route) {
   const isLimited = Boolean(caller.services);
-  const { data, error } = usePoll(!isLimited && 'v1/mesh', 3000);
+  const page = pageOfNodes(status, route);
+  const { data, error } = usePoll(!isLimited && status && `v1/mesh?${query(page)}`, 3000);
+  // `next` shows that the mesh has grown since the last status.
+  const isLarge = Boolean(data?.pops && (page.pop || data.next));
   const recent = usePoll('v1/analytics?last=1m', 5000).data;
   const all = usePoll('v1/services', 15_000).data?.services;
   const nodes = data?.nodes ?? [];
-  // The mesh soon forgets a dead node, but its replicas still name it.
-  const replicated = usePoll(data && 'v1/analytics?last=1h&step=5m&limit=0', 15_000).data?.coverage.from_replicas ?? [];
+  // The mesh soon forgets a dead node, but its replicas still name it. One page of nodes cannot tell which are gone.
+  const lastHour = usePoll(data && !isLarge && 'v1/analytics?last=1h&step=5m&limit=0', 15_000).data;
+  const replicated = lastHour?.coverage.from_replicas ?? [];
   const gone = replicated.filter((name) => !nodes.some(({ node }) => node === name));
   const statuses = data ? nodes.flatMap((node) => node.report?.status ?? []) : [status].filter(Boolean);
   const mesh = {
+    isLarge,
     nodes,
+    openPop: page.pop,
+    next: data?.next,
     gone,
     statuses,
     recent,
     services: all?.filter(({ is_dashboard }) => !is_dashboard),
     dashboard: all?.find(({ is_dashboard }) => is_dashboard),
     origins: failingOrigins(statuses),
-    pops: popsOf(nodes, recent),
+    pops: isLarge ? popsOfLargeMesh(data, recent) : popsOf(nodes, recent),
   };
   return {
     ...mesh,
@@ -77,7 +94,7 @@ function useMesh(status, caller) {
 
 function Dashboard({ status, caller }) {
   const route = useRoute();
-  const mesh = useMesh(status, caller);
+  const mesh = useMesh(status, caller, route);
   const health = usePoll('healthz', 2000, 5000);
   const heading = useRef();
   const menu = menuOf(mesh);

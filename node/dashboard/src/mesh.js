@@ -1,6 +1,6 @@
 // What the page concludes from the API's answers: the state of nodes and PoPs, and the list of problems.
 
-import { percent, some } from './format.js';
+import { percent, plural, some } from './format.js';
 import { locate } from './places.js';
 import { link } from './route.js';
 
@@ -11,7 +11,19 @@ const ERRORS_MIN = 5;
 const CAUSES_OF_ERRORS = ['ConnectorAway', 'ServiceInMaintenance', 'FunctionFailing', 'BlocksLost', 'WafRulesMissing'];
 const SEE_DOCTOR = 'if it lasts, the page Doctor looks for the cause';
 
+/** A poll asks at most this many nodes for their reports. A mesh with more nodes is large. */
+export const REPORTS_MAX = 100;
+const TONES_GRAVEST_FIRST = ['bad', 'warn', 'info', 'good', 'accent'];
+/** A PoP's health by that of its healthiest node. */
+const GOSSIP_TONES = { healthy: 'good', draining: 'info', degraded: 'warn', unhealthy: 'bad' };
+
 export const sum = (items, value) => items.reduce((total, item) => total + (value(item) ?? 0), 0);
+
+/** The nodes of all states, in a status's `mesh` or in a row of `pops`. */
+export const nodeCountOf = ({ alive, suspect, dead, left }) => alive + suspect + dead + left;
+
+const rankOf = (pop) => TONES_GRAVEST_FIRST.indexOf(pop.health.tone);
+export const gravestFirst = (pops) => pops.toSorted((a, b) => rankOf(a) - rankOf(b));
 
 function groupBy(items, key) {
   const groups = new Map();
@@ -44,6 +56,13 @@ export function rateOf(report, group) {
   return report && (group?.requests ?? 0) / (Math.min(report.to, report.now_ms / 1000) - report.from);
 }
 
+const rateOfPop = (recent, id) =>
+  rateOf(
+    recent,
+    recent?.pops.find((pop) => pop.name === id),
+  );
+
+/** The PoPs of these nodes, as their reports describe them. */
 export function popsOf(nodes, recent) {
   return groupBy(nodes, (node) => `${node.region}/${node.pop}`).map(([id, nodes]) => {
     const live = nodes.filter((node) => node.state === 'alive');
@@ -63,18 +82,54 @@ export function popsOf(nodes, recent) {
       region,
       nodes,
       live,
+      alive: live.length,
+      nodeCount: nodes.length,
       routes,
       drain,
       health,
       location: routes?.weights.pops[0]?.location ?? locate(name),
-      rate: rateOf(
-        recent,
-        recent?.pops.find((pop) => pop.name === id),
-      ),
+      rate: rateOfPop(recent, id),
       cpu: sum(loads, (load) => load.cpu_permille) / 1000 / loads.length,
     };
   });
 }
+
+function gossipHealthOf({ alive, suspect, dead, health }) {
+  if (!alive) return { tone: 'bad', text: 'down' };
+  if (!health) return { tone: 'warn', text: 'no report' };
+  if (health === 'healthy' && suspect + dead > 0) return { tone: 'warn', text: 'degraded' };
+  return { tone: GOSSIP_TONES[health] ?? 'warn', text: health };
+}
+
+/** All PoPs of a large mesh, as gossip describes them. Their `nodes` and `live` have only the nodes of this page. */
+export function popsOfLargeMesh({ pops, nodes }, recent) {
+  const listed = new Map(popsOf(nodes).map((pop) => [pop.id, pop]));
+  return pops.map((gossip) => {
+    const id = `${gossip.region}/${gossip.pop}`;
+    const pop = {
+      nodes: [],
+      live: [],
+      location: locate(gossip.pop),
+      ...listed.get(id),
+      id,
+      name: gossip.pop,
+      region: gossip.region,
+      gossip,
+      alive: gossip.alive,
+      nodeCount: nodeCountOf(gossip),
+      drain: gossip.health === 'draining' ? 'draining' : 'off',
+      health: gossipHealthOf(gossip),
+      rate: rateOfPop(recent, id),
+      cpu: (gossip.cpu_permille ?? NaN) / 1000,
+    };
+    if (canDrain(pop)) pop.drain = listed.get(id).drain;
+    if (pop.drain !== 'off' && pop.health.tone === 'good') pop.health = { tone: 'info', text: pop.drain };
+    return pop;
+  });
+}
+
+/** Without routes, a PoP's drain is that of each live node, so one page of them can neither tell it nor set it. */
+export const canDrain = (pop) => Boolean(pop.routes) || (pop.live.length > 0 && pop.live.length >= pop.alive);
 
 /** The origins that fail at any node, with those nodes. */
 export function failingOrigins(statuses) {
@@ -120,8 +175,27 @@ function linkTo({ code, check, subject }, services = []) {
   return link(isCertificate ? 'certificates' : 'network');
 }
 
+/** What gossip says against a PoP of a large mesh. */
+function problemOfPop({ id, health, nodeCount, gossip: { alive, suspect, dead } }) {
+  const problem = (tone, what) => ({
+    tone,
+    title: `PoP ${id} ${what}`,
+    remedy: 'open it to see its nodes',
+    detail: `${alive} of ${plural(nodeCount, 'node')} up, ${suspect} suspect, ${dead} dead`,
+    href: link('network', { pop: id }),
+  });
+  const haveAllLeft = alive + suspect + dead === 0;
+  if (haveAllLeft) return [];
+  if (health.tone === 'bad') return problem('bad', `is ${health.text}`);
+  if (dead) return problem('bad', `has ${plural(dead, 'dead node')}`);
+  if (suspect) return problem('warn', `has ${plural(suspect, 'suspect node')}`);
+  if (health.tone === 'warn')
+    return problem('warn', health.text === 'no report' ? 'sends no report' : `is ${health.text}`);
+  return [];
+}
+
 /** The gravest come first. */
-export function problemsOf({ nodes, gone, statuses, origins, pops, recent, services }) {
+export function problemsOf({ nodes, gone, statuses, origins, pops, recent, services, isLarge }) {
   const problems = [];
   const add = (tone, title, remedy, more) => problems.push({ tone, title, remedy, href: link('network'), ...more });
   const diagnoses = statuses.flatMap(({ diagnosis }) => diagnosis ?? []);
@@ -141,7 +215,9 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent, servi
       href: link('services', { name: sites.length === 1 && sites[0] }),
     });
   }
-  for (const node of nodes.filter((node) => !node.report && node.state !== 'left')) {
+  // In a large mesh, the problem of a PoP counts its dead and suspect nodes.
+  const isListed = ({ state }) => (isLarge ? state === 'alive' : state !== 'left');
+  for (const node of nodes.filter((node) => !node.report && isListed(node))) {
     const what = node.state === 'alive' ? 'sends no report' : `is ${node.state}`;
     const remedy =
       node.state === 'dead' ? `start it, replace it, or run \`starling peers remove ${node.node}\`` : SEE_DOCTOR;
@@ -197,7 +273,9 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent, servi
     if (what)
       add('info', `A drain is set on ${what}`, 'end it when the work is done', {
         detail: pop.routes?.notes.join('; '),
+        href: link('network', { pop: isLarge && pop.id }),
       });
   }
+  if (isLarge) problems.push(...gravestFirst(pops).flatMap(problemOfPop));
   return ['bad', 'warn', 'info'].flatMap((tone) => problems.filter((problem) => problem.tone === tone));
 }

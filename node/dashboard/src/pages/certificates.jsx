@@ -3,6 +3,7 @@ import { date, duration, some } from '../format.js';
 import { Badge, Card, Failure, Prose, Table } from '../parts/basics.jsx';
 import { Dialog, DialogButton, Field } from '../parts/forms.jsx';
 import { Records } from '../parts/records.jsx';
+import { NodePages } from './network.jsx';
 
 const SOON_MS = 14 * 86_400_000;
 const pathOf = (name) => `v1/certificates/${encodeURIComponent(name)}`;
@@ -62,11 +63,13 @@ const TICKET_COLUMNS = [
   ...END_COLUMNS,
 ];
 
-export function Certificates({ mesh }) {
+export function Certificates({ route, mesh }) {
   const { data, error } = usePoll('v1/certificates', 10_000);
   const end = ({ ends_at }) => Date.parse(ends_at) || Number.MAX_VALUE;
   const byEnd = (rows) => rows?.toSorted((a, b) => end(a) - end(b));
-  const hasTickets = mesh.statuses.some((status) => status.mesh && !status.mesh.open);
+  // A PoP that is down sends no status to tell it.
+  const hasTickets =
+    mesh.statuses.some((status) => status.mesh && !status.mesh.open) || (mesh.isLarge && !mesh.statuses.length);
   const tickets = hasTickets ? mesh.nodes.map((node) => ({ ...node, ends_at: node.ticket_ends_at })) : [];
   return (
     <>
@@ -87,6 +90,7 @@ export function Certificates({ mesh }) {
         />
       </Card>
       <Card title="Tickets" note="A node needs a valid ticket to be in the mesh.">
+        {hasTickets && <NodePages route={route} mesh={mesh} />}
         <Table columns={TICKET_COLUMNS} rows={byEnd(tickets)} empty="Nodes without a cluster key need no tickets." />
       </Card>
     </>

@@ -2,7 +2,8 @@
 
 import { useState } from 'preact/hooks';
 import { query, useAnswer } from '../api.js';
-import { plural } from '../format.js';
+import { count, plural } from '../format.js';
+import { REPORTS_MAX } from '../mesh.js';
 import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
 import { SiteFilter } from '../parts/forms.jsx';
 import { Problem } from './problems.jsx';
@@ -17,10 +18,15 @@ const NODE_COLUMNS = [
   { title: 'Build', cell: ({ version }) => version ?? '–' },
 ];
 
+/** Each node of a large mesh can have findings of its own. */
+const FINDINGS_PER_PAGE = 50;
+
 export function Doctor({ route: { service }, mesh: { services = [] } }) {
+  const [pages, setPages] = useState(1);
   const [turn, setTurn] = useState(0);
   const { data, error } = useAnswer(`v1/doctor?${query({ service })}`, undefined, turn);
   const isBusy = !data && !error;
+  const shown = data?.nodes.length > REPORTS_MAX ? pages * FINDINGS_PER_PAGE : Infinity;
   const counted = (kind) => plural(data.findings.filter(({ severity }) => severity === kind).length, kind);
   const actions = (
     <>
@@ -37,9 +43,14 @@ export function Doctor({ route: { service }, mesh: { services = [] } }) {
           <Failure error={error} />
           {isBusy && <p class="empty">Checking ports, clocks, DNS, certificates and origins, for up to 25 seconds…</p>}
           {data?.findings.length === 0 && <p class="notice dot good">All checks have passed.</p>}
-          {data?.findings.map(({ severity, problem, ...finding }) => (
+          {data?.findings.slice(0, shown).map(({ severity, problem, ...finding }) => (
             <Problem tone={severity === 'failure' ? 'bad' : 'warn'} title={problem} {...finding} />
           ))}
+          {data?.findings.length > shown && (
+            <button class="plain more" onClick={() => setPages(pages + 1)}>
+              Show more ({count(data.findings.length - shown)} left)
+            </button>
+          )}
         </div>
       </Card>
       {data && (

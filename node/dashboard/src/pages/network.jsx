@@ -1,17 +1,21 @@
 import { request, usePoll } from '../api.js';
-import { bitrate, bytes, duration, millis, moment, percent, plural, rate, some } from '../format.js';
-import { machineComplaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
+import { bitrate, bytes, count, duration, millis, moment, percent, plural, rate, some } from '../format.js';
+import { canDrain, machineComplaintsOf, drainOf, healthOf, rateOf, routesOf, sum } from '../mesh.js';
 import { Badge, Card, Meter, Prose, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field } from '../parts/forms.jsx';
+import { link, navigate } from '../route.js';
 import { Choice } from './choice.jsx';
 import { Regions } from './regions.jsx';
 
-export const Network = ({ mesh }) => (
+export const Network = ({ route, mesh }) => (
   <>
     {mesh.gone.length > 0 && <p class="notice warn">No longer in the mesh: {some(mesh.gone, 20)}</p>}
-    {mesh.pops.map((pop) => (
-      <Pop key={pop.id} pop={pop} mesh={mesh} />
-    ))}
+    <NodePages route={route} mesh={mesh} />
+    {mesh.pops
+      .filter((pop) => pop.nodes.length > 0)
+      .map((pop) => (
+        <Pop key={pop.id} pop={pop} mesh={mesh} />
+      ))}
     {mesh.nodes.some((node) => routesOf(node)?.weights.pops.length) && <Choice />}
     {new Set(mesh.pops.map((pop) => pop.region)).size > 1 && <Regions />}
     <Disks nodes={mesh.nodes} />
@@ -20,6 +24,32 @@ export const Network = ({ mesh }) => (
     {mesh.nodes.some((node) => routesOf(node)?.adverts.length) && <Blackholes />}
   </>
 );
+
+/** Chooses the PoP of a large mesh whose nodes a page shows, and the page of those nodes. */
+export function NodePages({ route: { page, after }, mesh: { isLarge, pops, nodes, openPop: pop, next } }) {
+  if (!isLarge || !pop) return null;
+  return (
+    <div class="bar">
+      <select aria-label="PoP" value={pop} onChange={({ target }) => navigate({ pop: target.value, after: null })}>
+        {pops.map(({ id, health }) => (
+          <option key={id} value={id}>
+            {health.tone === 'good' ? id : `${id} (${health.text})`}
+          </option>
+        ))}
+      </select>
+      <span class="muted">
+        This page shows {count(nodes.length)} of{' '}
+        {plural(
+          sum(pops, ({ nodeCount }) => nodeCount),
+          'node',
+        )}
+        .
+      </span>
+      {after && <a href={link(page, { pop })}>First nodes</a>}
+      {next && <a href={link(page, { pop, after: next })}>Next nodes</a>}
+    </div>
+  );
+}
 
 function Pop({ pop, mesh }) {
   const { recent } = mesh;
@@ -52,7 +82,7 @@ function Pop({ pop, mesh }) {
         ),
     },
   ];
-  const drain = pop.live.length > 0 && (
+  const drain = canDrain(pop) && (
     <DrainButton name={pop.name} state={pop.drain} nodes={pop.live} load={pop.rate} mesh={mesh} isPop />
   );
   return (
@@ -238,11 +268,23 @@ function setDrain(verb, { nodes, isPop }, force = false) {
   return Promise.all((routed ? [routed] : nodes).map(send));
 }
 
+/** The live nodes that a drain leaves. In a large mesh this includes drained nodes of PoPs that still serve. */
+function countOthers({ nodes, isPop, mesh }) {
+  if (!mesh.isLarge) {
+    return mesh.nodes.filter(
+      (node) => !nodes.includes(node) && node.state === 'alive' && healthOf(node).tone !== 'info',
+    ).length;
+  }
+  const drainedIn = (pop) => {
+    if (!pop.nodes.includes(nodes[0])) return 0;
+    return isPop ? pop.alive : 1;
+  };
+  return sum(mesh.pops, (pop) => (pop.drain === 'off' ? pop.alive - drainedIn(pop) : 0));
+}
+
 function Drain({ onClose, ...target }) {
   const { name, nodes, load, mesh } = target;
-  const others = mesh.nodes.filter(
-    (node) => !nodes.includes(node) && node.state === 'alive' && healthOf(node).tone !== 'info',
-  );
+  const others = countOthers(target);
   const total = rateOf(mesh.recent, mesh.recent?.total);
   const hasRoutes = nodes.some(routesOf);
   return (
@@ -253,7 +295,7 @@ function Drain({ onClose, ...target }) {
       onSubmit={({ force }) => setDrain('drain', target, Boolean(force))}
       onClose={onClose}
     >
-      <p class={`notice ${others.length ? 'warn' : 'bad'}`}>
+      <p class={`notice ${others ? 'warn' : 'bad'}`}>
         {name} serves requests at <b>{rate(load)}</b>
         {total > 0 && (
           <>
@@ -261,8 +303,8 @@ function Drain({ onClose, ...target }) {
           </>
         )}
         .{' '}
-        {others.length ? (
-          `That leaves ${plural(others.length, 'node')} to take them, with caches that may lack this content.`
+        {others ? (
+          `That leaves ${mesh.isLarge ? 'up to ' : ''}${plural(others, 'node')} to take them, with caches that may lack this content.`
         ) : (
           <b>No other node is left to take them.</b>
         )}

@@ -1,6 +1,7 @@
 import { useState } from 'preact/hooks';
 import { query, request, useAnswer, usePoll } from '../api.js';
 import { bytes, count, lines, millis, moment, plural, rate, some } from '../format.js';
+import { REPORTS_MAX } from '../mesh.js';
 import { Badge, Card, Failure, Missing, Table } from '../parts/basics.jsx';
 import { Check, Dialog, DialogButton, Field, Form } from '../parts/forms.jsx';
 import { WorldMap } from '../parts/map.jsx';
@@ -49,7 +50,7 @@ export function Purges({ route, mesh, site }) {
             <p class="empty">Your role does not allow purges.</p>
           )}
         </Card>
-        <Receipt key={id} pops={mesh.pops} id={id} purge={data?.purges.find((purge) => purge.id === id)} />
+        <Receipt key={id} mesh={mesh} id={id} purge={data?.purges.find((purge) => purge.id === id)} />
       </div>
       <Failure error={error} />
       {hasList && (
@@ -174,26 +175,52 @@ function Preview({ soft, objects, copies, bytes: size, estimated, origin, missin
   );
 }
 
-function Receipt({ id, purge, pops }) {
-  const { data, error } = usePoll(id && `v1/purge/${encodeURIComponent(id)}`, 1000);
-  const { applied = [], missing = [], dead = [], lagging = [], cdns = [] } = data ?? {};
+const APPLIED = { tone: 'accent', text: 'applied' };
+const WAITING = { tone: 'warn', text: 'waiting' };
+
+const RECEIPT_COLUMNS = [
+  { title: 'PoP', cell: ({ id }) => id },
+  { title: 'Applied', kind: 'number', cell: (pop) => `${pop.applied} of ${pop.applied + pop.lacking.length}` },
+  { title: 'Lacking at', kind: 'long', cell: ({ lacking }) => some(lacking) || '–' },
+  { title: 'Slowest', kind: 'number', cell: ({ after_ms }) => millis(after_ms) },
+];
+
+/** The PoPs that the purge waits for come first, then those with dead nodes, then the slowest. */
+function ReceiptByPop({ receipt, pops }) {
+  const lagging = new Set(receipt.lagging);
+  const describeDead = (node) => `${node} (${lagging.has(node) ? 'lagging' : 'dead'})`;
+  const rows = receipt.pops
+    .map((pop) => ({
+      ...pop,
+      id: `${pop.region}/${pop.pop}`,
+      lacking: [...pop.missing, ...pop.dead.map(describeDead)],
+    }))
+    .sort((a, b) => b.missing.length - a.missing.length || b.dead.length - a.dead.length || b.after_ms - a.after_ms);
+  const hasIt = ({ applied, missing, dead }) =>
+    applied > 0 && !missing.length && !dead.some((node) => lagging.has(node));
+  const done = new Set(rows.filter(hasIt).map(({ id }) => id));
+  const reached = pops.map((pop) => ({ ...pop, health: done.has(pop.id) ? APPLIED : WAITING }));
+  return (
+    <>
+      {pops.length > 1 && <WorldMap pops={reached} />}
+      <Table columns={RECEIPT_COLUMNS} rows={rows} rowKey={({ id }) => id} pageSize={8} />
+    </>
+  );
+}
+
+/** A map needs all nodes of each of the `pops`. */
+function ReceiptByNode({ receipt, pops }) {
+  const { applied = [], missing = [], dead = [], lagging = [] } = receipt ?? {};
   const slowest = Math.max(1, ...applied.map((node) => node.after_ms));
   const times = new Map(applied.map(({ node, after_ms }) => [node, after_ms]));
   const delayOf = (pop) => Math.max(...pop.nodes.map(({ node }) => times.get(node) ?? 0)) / slowest;
   const reached = pops.map((pop) => {
     const hasIt = pop.live.length > 0 && pop.live.every(({ node }) => times.has(node));
-    return { ...pop, health: hasIt ? { tone: 'accent', text: 'applied' } : { tone: 'warn', text: 'waiting' } };
+    return { ...pop, health: hasIt ? APPLIED : WAITING };
   });
-  const text = `${applied.length} of ${plural(applied.length + missing.length + dead.length, 'node')}`;
   return (
-    <Card
-      title="Receipt"
-      note={purge && describe(purge)}
-      actions={<span role="status">{data && <Badge tone={missing.length ? 'warn' : 'good'} text={text} />}</span>}
-    >
-      <Failure error={error} />
-      {!id && <p class="empty">A receipt shows when each node applied a purge.</p>}
-      {data && pops.length > 1 && <WorldMap pops={reached} delayOf={delayOf} />}
+    <>
+      {receipt && pops.length > 1 && <WorldMap pops={reached} delayOf={delayOf} />}
       <ol class="wave">
         {[...missing, ...dead].map((node) => (
           <li key={node} class="toned warn">
@@ -212,6 +239,29 @@ function Receipt({ id, purge, pops }) {
           </li>
         ))}
       </ol>
+    </>
+  );
+}
+
+function Receipt({ id, purge, mesh: { pops, isLarge } }) {
+  // A receipt names every node, so that of a large mesh is long.
+  const { data, error } = usePoll(id && `v1/purge/${encodeURIComponent(id)}`, isLarge ? 3000 : 1000);
+  const { applied = [], missing = [], dead = [], cdns = [] } = data ?? {};
+  const nodeCount = applied.length + missing.length + dead.length;
+  const text = `${count(applied.length)} of ${plural(nodeCount, 'node')}`;
+  return (
+    <Card
+      title="Receipt"
+      note={purge && describe(purge)}
+      actions={<span role="status">{data && <Badge tone={missing.length ? 'warn' : 'good'} text={text} />}</span>}
+    >
+      <Failure error={error} />
+      {!id && <p class="empty">A receipt shows when each node applied a purge.</p>}
+      {data?.pops && nodeCount > REPORTS_MAX ? (
+        <ReceiptByPop receipt={data} pops={pops} />
+      ) : (
+        <ReceiptByNode receipt={data} pops={isLarge ? [] : pops} />
+      )}
       {cdns.length > 0 && (
         <ul class="routes" aria-label="Other CDNs">
           {cdns.map(({ name, state, error }) => (

@@ -1,11 +1,16 @@
 // The PoPs on a map that fits them. Without zoom, one unit of the drawing is one degree; build.js provides LAND.
 
-import { rate } from '../format.js';
+import { plural, rate } from '../format.js';
+import { gravestFirst } from '../mesh.js';
 import { link } from '../route.js';
 
 /** Markers are at least this far apart. */
 const SPACING = 9;
 const ZOOM_MAX = 4;
+/** More PoPs than this have no room for names, nor for moving apart. */
+const UNCROWDED_MAX = 100;
+/** A crowded map names this many PoPs that need a look, which is one row of those without a location. */
+const NAMED_MAX = 7;
 /** The room for a label at the largest type size. */
 const [LETTER, LINE] = [6, 10];
 
@@ -13,7 +18,9 @@ const [LETTER, LINE] = [6, 10];
 export function WorldMap({ pops, delayOf }) {
   const busiest = Math.max(1, ...pops.map((pop) => pop.rate ?? 0));
   const view = viewOf(pops);
-  const markers = withLabels(place(pops, view));
+  const isCrowded = pops.length > UNCROWDED_MAX;
+  const markers = isCrowded ? crowdedMarkers(pops, view) : withLabels(place(pops, view));
+  const scale = isCrowded ? 0.5 : 1;
   const grid = view.zoom > 1.5 ? 1 : 2;
   return (
     <svg class="map" viewBox="-180 -72 360 144" role="group" aria-label="Map of the PoPs">
@@ -24,7 +31,12 @@ export function WorldMap({ pops, delayOf }) {
         stroke-dasharray={`0 ${grid}`}
         transform={`scale(${view.zoom}) translate(${-view.longitude} ${view.latitude})`}
       />
-      {pops.some((pop) => !pop.location) && (
+      {markers.length < pops.length && (
+        <text class="caption" x="-177" y="-64">
+          Not shown: {plural(pops.length - markers.length, 'PoP')} without a location
+        </text>
+      )}
+      {markers.some(({ pop }) => !pop.location) && (
         <text class="caption" x="-177" y="64">
           No location:
         </text>
@@ -37,12 +49,12 @@ export function WorldMap({ pops, delayOf }) {
           transform={`translate(${x} ${y})`}
         >
           <title>{`${pop.name}: ${pop.health.text}, ${rate(pop.rate)}`}</title>
-          <circle class="load" r={3.5 + 6 * Math.sqrt((pop.rate ?? 0) / busiest)} />
-          <circle r="2.3" />
-          {delayOf && (
+          <circle class="load" r={scale * (3.5 + 6 * Math.sqrt((pop.rate ?? 0) / busiest))} />
+          <circle r={label ? 2.3 : 1.2} />
+          {delayOf && !isCrowded && (
             <circle key={pop.health.tone} class="ripple" r="16" style={{ animationDelay: `${delayOf(pop)}s` }} />
           )}
-          <text {...label}>{pop.name}</text>
+          {label && <text {...label}>{pop.name}</text>}
         </a>
       ))}
     </svg>
@@ -58,6 +70,14 @@ function viewOf(pops) {
   });
   const zoom = Math.min(ZOOM_MAX, 260 / width, 90 / height);
   return zoom > 1.5 ? { latitude, longitude, zoom } : { latitude: 8, longitude: 12, zoom: 1 };
+}
+
+/** The PoPs that need a look most have a name. The others are dots at their locations, with the gravest on top. */
+function crowdedMarkers(pops, view) {
+  const ordered = gravestFirst(pops);
+  const named = ordered.slice(0, NAMED_MAX).filter(({ health }) => ['bad', 'warn'].includes(health.tone));
+  const dots = ordered.slice(named.length).flatMap((pop) => (pop.location ? place([pop], view) : []));
+  return [...withLabels(place(named, view)), ...dots].reverse();
 }
 
 /** Each label takes the first side of its marker on which it covers nothing. */

@@ -107,7 +107,7 @@ export function Origins({ site, mesh, connectors = [] }) {
   function stateOf({ origin }) {
     const connector = own.find(({ name }) => name === connectorIn(origin.url));
     if (connector && connector.state !== 'connected') return <ConnectorState connector={{ state: connector.state }} />;
-    return <State failure={failureOf(origin)} />;
+    return <State failure={failureOf(origin)} askedPop={mesh.isLarge && mesh.openPop} />;
   }
   const columns = [
     { title: 'Origin', kind: 'long', cell: ({ origin }) => <b>{origin.url}</b> },
@@ -141,7 +141,8 @@ export function Origins({ site, mesh, connectors = [] }) {
   );
 }
 
-const State = ({ failure }) =>
+/** In a large mesh, only the nodes of `askedPop` have reported. */
+const State = ({ failure, askedPop }) =>
   failure ? (
     <>
       <Badge tone="bad" text="failing" />
@@ -153,5 +154,5 @@ const State = ({ failure }) =>
       </details>
     </>
   ) : (
-    <Badge tone="good" text="no failure" />
+    <Badge tone="good" text={askedPop ? `no failure in ${askedPop}` : 'no failure'} />
   );
