@@ -3,7 +3,10 @@
 //! One text is compressed at a time. A text that finds the queue full starts to count its hits again, so the most popular get in first.
 
 use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -50,7 +53,8 @@ const ENCODER_WINDOWS: u64 = 16;
 
 /// Over time, the work gets one part in so many of the cores.
 const PARTS_OF_CORES: u32 = 20;
-/// The work may use up at once what it would get in this time, as after a release of the site.
+/// The work may use up at once what it would get in this time, as after a release of the site. A flood of new text, which
+/// overflows the queue, gets no advance: it would only keep a core from requests.
 const ADVANCE: Duration = Duration::from_secs(120);
 
 /// A stored response that has had a hit, and lacks the best form.
@@ -82,6 +86,8 @@ pub struct Recompression {
     /// By the id of the body, which outlasts a revalidation.
     demand: quick_cache::sync::Cache<u64, Demand>,
     places: Arc<Semaphore>,
+    /// A text has found the queue full since the last job began.
+    has_overflowed: AtomicBool,
     /// The running job holds the lock.
     budget: Mutex<CpuBudget>,
 }
@@ -94,6 +100,7 @@ impl Recompression {
             background,
             demand: quick_cache::sync::Cache::new(COUNTED_MAX),
             places: Arc::new(Semaphore::new(WAITING_MAX)),
+            has_overflowed: AtomicBool::new(false),
             budget: Mutex::new(CpuBudget::new(machine::cores())),
         })
     }
@@ -119,13 +126,15 @@ impl Recompression {
     #[cold]
     fn queue(self: &Arc<Self>, text: Text) {
         let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+            self.has_overflowed.store(true, Relaxed);
             return self.conclude(&text, Err(Skipped::Deferred));
         };
         self.demand.insert(text.body_id, Demand::Taken);
         let this = Arc::clone(self);
         self.background.spawn_optional(async move {
             let mut budget = this.budget.lock().await;
-            let result = budget.spend(this.recompress(&text)).await;
+            let advance = if this.has_overflowed.swap(false, Relaxed) { Duration::ZERO } else { ADVANCE };
+            let result = budget.spend(advance, this.recompress(&text)).await;
             this.conclude(&text, result);
             drop(place);
         });
@@ -187,9 +196,9 @@ impl CpuBudget {
         Self { cores: cores.max(1) as u32, earned_at: Instant::now() }
     }
 
-    async fn spend<T>(&mut self, work: impl Future<Output = T>) -> T {
-        if self.earned_at > Instant::now() + ADVANCE {
-            sleep_until(self.earned_at - ADVANCE).await;
+    async fn spend<T>(&mut self, advance: Duration, work: impl Future<Output = T>) -> T {
+        if self.earned_at > Instant::now() + advance {
+            sleep_until(self.earned_at - advance).await;
         }
         let begun = Instant::now();
         let result = work.await;
@@ -240,13 +249,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn endless_work_gets_a_twentieth_of_the_cores_and_an_advance() {
-        for (cores, seconds) in [(1, 186), (2, 372), (8, 1_488), (64, 3_600)] {
+        let flood = (2, Duration::ZERO, 360);
+        for (cores, advance, seconds) in
+            [(1, ADVANCE, 186), (2, ADVANCE, 372), (8, ADVANCE, 1_488), (64, ADVANCE, 3_600), flood]
+        {
             let mut budget = CpuBudget::new(cores);
             // An idle day earns no more than the advance.
             sleep(Duration::from_secs(86_400)).await;
             let (begun, mut worked) = (Instant::now(), 0_u64);
             while begun.elapsed() < Duration::from_secs(3_600) {
-                budget.spend(async { sleep(Duration::from_secs(1)).await }).await;
+                budget.spend(advance, async { sleep(Duration::from_secs(1)).await }).await;
                 worked += 1;
             }
             assert!(worked.abs_diff(seconds) <= 1, "{cores} cores: {worked} s");
