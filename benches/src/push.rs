@@ -247,6 +247,9 @@ impl Leader {
             let at = Some(Version { epoch: 1, index: 1 });
             replica.handle(Input::Told { node: id(other), region: region.clone(), at }, 0);
         }
+        let mut stamp = Versions::default();
+        stamp.set(region.clone(), Version { epoch: 1, index: 1 });
+        replica.handle(Input::Applied(Arc::new(stamp)), 0);
         Self { node, region, replica, deciding: Duration::ZERO }
     }
 
@@ -261,6 +264,7 @@ impl Leader {
         let mut queue: BinaryHeap<Reverse<(u64, u64, Event)>> = BinaryHeap::new();
         let mut done = Done { applied: BTreeMap::new(), messages: 0, deciding: Duration::ZERO };
         let mut waits: BTreeMap<u16, u64> = BTreeMap::new();
+        let mut whole = BTreeMap::new();
         let mut order = 0;
         let mut post = |queue: &mut BinaryHeap<_>, at: u64, event| {
             order += 1;
@@ -274,17 +278,20 @@ impl Leader {
         let mut now = 0;
         loop {
             for output in std::mem::take(&mut outputs) {
-                match output {
-                    Output::Push { to, relay, .. } => {
-                        let (to, relay) = (number(&to), relay.iter().map(number).collect());
-                        done.messages += 1;
-                        waits.insert(to, now);
-                        post(&mut queue, now + CALL_US, Event::Fails { to });
-                        let at = now + world.delay(self.node, to, faults, rng);
-                        post(&mut queue, at, Event::Arrives { to, relay });
+                let (to, relay) = match output {
+                    Output::Push { to, relay, .. } => (number(&to), relay.iter().map(number).collect()),
+                    Output::PushToPop { to, pop, .. } => {
+                        let relay = pop.live.iter().filter(|node| **node != to).map(number).collect();
+                        whole.insert(number(&to), pop);
+                        (number(&to), relay)
                     }
-                    Output::Compare { .. } => {}
-                }
+                    Output::Compare { .. } => continue,
+                };
+                done.messages += 1;
+                waits.insert(to, now);
+                post(&mut queue, now + CALL_US, Event::Fails { to });
+                let at = now + world.delay(self.node, to, faults, rng);
+                post(&mut queue, at, Event::Arrives { to, relay });
             }
             let Some(Reverse((at, _, event))) = queue.pop() else { break };
             now = at;
@@ -315,6 +322,12 @@ impl Leader {
                 Event::Answers { from, reached } => {
                     if waits.remove(&from).is_some() {
                         let version = Version { epoch: 1, index: 2 };
+                        if let Some(pop) = whole.remove(&from).filter(|pop| pop.live.len() == reached.len()) {
+                            let (to, region) = (id(from), self.region.clone());
+                            outputs
+                                .extend(self.decide(Input::PopReached { to, region, pop, at: version }, now));
+                            continue;
+                        }
                         for node in reached {
                             let (node, region) = (id(node), self.region.clone());
                             let told = Input::Told { node, region, at: Some(version) };
@@ -326,6 +339,7 @@ impl Leader {
                 Event::Fails { to } => {
                     if waits.get(&to).is_some_and(|since| since + CALL_US <= now) {
                         waits.remove(&to);
+                        whole.remove(&to);
                         outputs.extend(self.pushed(to, false, now));
                     }
                 }

@@ -15,6 +15,7 @@ pub mod http3;
 mod key;
 pub mod members;
 mod node;
+mod node_map;
 pub mod places;
 pub mod popularity;
 pub mod priority;
@@ -36,6 +37,7 @@ pub use field_list::FieldList;
 pub use host_pattern::HostPattern;
 pub use key::Key;
 pub use node::{NodeId, NodeIdError};
+pub use node_map::NodeMap;
 pub use url_parts::UrlParts;
 
 /// Milliseconds since the Unix epoch, as read by the caller's clock.

@@ -6,7 +6,7 @@ use libp2p_identity::{PeerId, PublicKey, ed25519};
 use serde::{Deserialize, Serialize};
 
 /// A node, by its ed25519 public key. It is written as a libp2p peer id (`12D3KooW…`).
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeId([u8; 32]);
 
 /// Why a text or a key names no node.
@@ -14,9 +14,25 @@ pub struct NodeId([u8; 32]);
 #[error("{0:?} is not a node id, which is the peer id of an ed25519 key and begins with 12D3KooW")]
 pub struct NodeIdError(String);
 
+/// The order of the bytes. The first eight nearly always decide it, which spares tables of nodes a call of `memcmp`.
+impl Ord for NodeId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+        let first = |id: &Self| id.0.first_chunk().copied().map(u64::from_be_bytes);
+        first(self).cmp(&first(other)).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for NodeId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl NodeId {
     /// The node with this ed25519 public key; whether it is a point of the curve is not checked here.
-    pub fn from_bytes(bytes: [u8; 32]) -> Self {
+    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 

@@ -18,9 +18,9 @@ use std::{
 
 pub use self::{lag::Lagging, public::Public};
 use crate::{
-    NodeId,
-    members::{Addresses, Member, Profile, Status},
-    purge::{Catalog, Record, Region, kinds},
+    NodeId, NodeMap,
+    members::{Addresses, Member, MemberMap, Profile, Status},
+    purge::{Catalog, Region, kinds},
     ticket::{Claim, Ticket},
 };
 
@@ -30,7 +30,9 @@ pub const RETIRED: &str = kinds::RETIRED.name;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
-    pub nodes: BTreeMap<NodeId, Expected>,
+    pub nodes: NodeMap<Expected>,
+    /// Whether a node runs a release that knows no delegates, and no shields but the voters.
+    pub has_earlier_release: bool,
     /// Nodes that were removed and have not returned.
     pub removed: BTreeSet<NodeId>,
     /// Keys that no node admits.
@@ -42,6 +44,8 @@ pub struct Roster {
 
 /// It rises with each release whose rules have new keys or presets.
 pub const RULES_LEVEL: u8 = 3;
+/// The level of the first release with delegates.
+const DELEGATES_LEVEL: u8 = 3;
 
 /// A node as it last described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +83,7 @@ impl Expected {
     }
 
     /// The node as a member of which gossip knows nothing.
-    fn absent(&self) -> Member {
+    pub(crate) fn absent(&self) -> Member {
         let ticket = Ticket { claim: self.claim.clone(), signature: None };
         let profile = Profile { ticket, incarnation: 0, addresses: self.addresses, weight: 100 };
         Member::new(profile, if self.has_left { Status::Left } else { Status::Dead })
@@ -102,16 +106,35 @@ impl fmt::Display for Expected {
 
 impl Roster {
     pub fn of(catalog: &Catalog) -> Self {
-        let id = |record: &Record| record.key.parse::<NodeId>().ok();
+        Self::default().next(catalog, &Catalog::default())
+    }
+
+    /// The roster of `catalog`, if this is that of `earlier`. It reads only the nodes that have changed.
+    #[must_use]
+    pub fn next(&self, catalog: &Catalog, earlier: &Catalog) -> Self {
+        let (mut nodes, mut removed) = (self.nodes.clone(), self.removed.clone());
+        for key in catalog.changed_records(earlier, NODE) {
+            let Ok(id) = key.parse::<NodeId>() else { continue };
+            match catalog.value(NODE, key).and_then(|text| Expected::parse(id, text)) {
+                Some(node) => nodes.insert(id, node),
+                None => nodes.remove(&id),
+            };
+            if catalog.record(NODE, key).is_some_and(|record| record.value.is_none()) {
+                removed.insert(id);
+            } else {
+                removed.remove(&id);
+            }
+        }
         let set = |kind| catalog.records(kind).filter(|record| record.value.is_some());
-        let expected = |record: &Record| Expected::parse(id(record)?, record.value.as_deref()?);
         let voters = catalog.shields().map(|(region, _, shields)| {
             (region.clone(), shields.0.iter().map(|shield| shield.node).collect())
         });
+        let has_earlier_release = nodes.values().any(|node| node.rules_level < DELEGATES_LEVEL);
         Self {
-            nodes: set(NODE).filter_map(expected).map(|node| (node.claim.node, node)).collect(),
-            removed: catalog.records(NODE).filter(|record| record.value.is_none()).filter_map(id).collect(),
-            revoked: set(REVOKED).filter_map(id).collect(),
+            nodes,
+            has_earlier_release,
+            removed,
+            revoked: set(REVOKED).filter_map(|record| record.key.parse().ok()).collect(),
             retired: set(RETIRED).map(|record| Region::new(&record.key)).collect(),
             voters: voters.collect(),
         }
@@ -149,34 +172,22 @@ impl Roster {
         self.voters.get(region).map_or(&[], Vec::as_slice)
     }
 
-    /// Adds the expected nodes that gossip has forgotten. Drops the absent ones that are no longer expected: those that were
-    /// removed, whose region is retired, or whose name a live node of their region has taken over.
-    pub fn complete(&self, members: &mut BTreeMap<NodeId, Member>, me: NodeId) {
-        for (id, node) in self.nodes.iter().filter(|(id, _)| **id != me) {
-            if members.get(id).is_none_or(|member| node.has_left && member.status == Status::Left) {
-                members.insert(*id, node.absent());
-            }
-        }
+    /// The absent members that are no longer expected: those that were removed, whose region is retired, or whose name a live
+    /// node of their region has taken over.
+    pub fn unexpected(&self, members: &MemberMap, me: NodeId) -> Vec<NodeId> {
         let absent =
-            Vec::from_iter(members.iter().filter(|(id, member)| **id != me && !member.status.is_in_ring()));
-        if absent.is_empty() {
-            return;
-        }
-
-        let live = members.values().filter(|member| member.status.is_in_ring());
-        let live = live.map(|member| &member.profile.ticket.claim);
-        let live_names = BTreeSet::from_iter(live.map(|claim| (&claim.region, &claim.name)));
-        let is_unexpected = |id: &NodeId, claim: &Claim| {
-            self.removed.contains(id)
-                || self.revoked.contains(id)
+            members.absent().filter(|(id, _)| **id != me).map(|(_, member)| &member.profile.ticket.claim);
+        let regions = BTreeSet::from_iter(absent.clone().map(|claim| claim.region.as_str()));
+        let live = regions.into_iter().flat_map(|region| members.of_region(region));
+        let live = live.filter(|(_, member)| member.status.is_in_ring());
+        let live_names = BTreeSet::from_iter(live.map(|(_, member)| member.profile.ticket.claim.full_name()));
+        let is_unexpected = |claim: &&Claim| {
+            self.removed.contains(&claim.node)
+                || self.revoked.contains(&claim.node)
                 || self.retired.iter().any(|region| region.as_str() == claim.region)
-                || live_names.contains(&(&claim.region, &claim.name))
+                || live_names.contains(&claim.full_name())
         };
-        let unexpected =
-            absent.into_iter().filter(|(id, member)| is_unexpected(id, &member.profile.ticket.claim));
-        for id in Vec::from_iter(unexpected.map(|(id, _)| *id)) {
-            members.remove(&id);
-        }
+        absent.filter(is_unexpected).map(|claim| claim.node).collect()
     }
 }
 
@@ -219,10 +230,13 @@ mod tests {
         let listed = |roster: &Roster, successor: &str| {
             let alive =
                 |node: &Expected| (node.claim.node, Member { status: Status::Alive, ..node.absent() });
-            let mut members = [alive(&nodes[0]), alive(&node(9, successor, "eu"))].into();
-            roster.complete(&mut members, id(1));
-            members.retain(|_, member| member.status == Status::Dead);
-            members.values().map(|member| member.profile.name().to_owned()).collect::<Vec<_>>()
+            let absent = roster.nodes.iter().map(|(id, node)| (*id, node.absent()));
+            let members = absent.chain([alive(&nodes[0]), alive(&node(9, successor, "eu"))]).collect();
+            let unexpected = roster.unexpected(&members, id(1));
+            let dead = members
+                .iter()
+                .filter(|(id, member)| member.status == Status::Dead && !unexpected.contains(id));
+            dead.map(|(_, member)| member.profile.name().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(listed(&roster, "b"), ["a", "b", "c"], "the name counts only inside a region");
         assert_eq!(listed(&roster, "a"), ["b", "c"]);

@@ -58,7 +58,12 @@ impl Claim {
 
     /// Whether both have one name in one region, as a machine and its replacement do.
     pub fn shares_name(&self, other: &Self) -> bool {
-        (&self.region, &self.name) == (&other.region, &other.name)
+        self.full_name() == other.full_name()
+    }
+
+    /// A name counts only inside its region.
+    pub fn full_name(&self) -> (&str, &str) {
+        (&self.region, &self.name)
     }
 }
 

@@ -202,11 +202,43 @@ impl Analytics {
         if node == self.0.peers.me {
             return codec::decode(&self.answer(node, &request).await?);
         }
-        match self.0.peers.nodes.call(node, rpc::Analytics { request: request.into() }, CALL_TIMEOUT).await {
-            Ok(answer) => codec::decode(&answer),
-            Err(CallError::OtherReply) => Err(Error::Format("the reply is of another kind".to_owned())),
-            Err(error) => Err(Error::Unavailable(error.to_string())),
-        }
+        read(self.0.peers.nodes.call(node, rpc::Analytics { request: request.into() }, CALL_TIMEOUT).await)
+    }
+
+    /// Asks these nodes, through the delegates of large PoPs.
+    async fn ask_all<T: DeserializeOwned>(
+        &self,
+        mut nodes: Vec<NodeId>,
+        request: &Request,
+    ) -> Vec<(NodeId, Result<T, Error>)> {
+        let me = self.0.peers.me;
+        let is_asked_too = nodes.extract_if(.., |node| *node == me).count() > 0;
+        let here = async { if is_asked_too { Some((me, self.ask(me, request).await)) } else { None } };
+        let elsewhere = async {
+            let Ok(encoded) = codec::encode(request) else {
+                return Vec::from_iter(
+                    nodes.iter().map(|node| (*node, Err(Error::Format("the query is too long".to_owned())))),
+                );
+            };
+            let replies = self
+                .0
+                .peers
+                .nodes
+                .ask_all(nodes, rpc::Analytics { request: encoded.into() }, CALL_TIMEOUT)
+                .await;
+            replies.into_iter().map(|(node, reply)| (node, read(reply))).collect()
+        };
+        let (here, mut all) = tokio::join!(here, elsewhere);
+        all.extend(here);
+        all
+    }
+}
+
+fn read<T: DeserializeOwned>(reply: Result<impl AsRef<[u8]>, CallError>) -> Result<T, Error> {
+    match reply {
+        Ok(answer) => codec::decode(answer.as_ref()),
+        Err(CallError::OtherReply) => Err(Error::Format("the reply is of another kind".to_owned())),
+        Err(error) => Err(Error::Unavailable(error.to_string())),
     }
 }
 

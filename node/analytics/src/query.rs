@@ -11,7 +11,6 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use starling_link::rpc;
 use starling_proto::{NodeId, members::Status};
 
 use super::{
@@ -25,6 +24,9 @@ use super::{
 
 /// A query waits this long for the latest counts to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A query names so many of the nodes that it asks.
+const NAMED_MAX: usize = 64;
 
 /// Which traffic a query counts. An absent field allows all.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -47,6 +49,10 @@ pub(super) struct Scan {
     /// This service counts only if the filter names it. Earlier releases skip the field.
     #[serde(deserialize_with = "codec::unless_ended")]
     pub hidden: Option<String>,
+    /// In a large mesh this replaces `asked`: all live members but these answer for themselves. An earlier release skips the
+    /// field, and sends copies that are not needed.
+    #[serde(deserialize_with = "codec::unless_ended")]
+    pub unasked: Option<BTreeSet<NodeId>>,
 }
 
 /// The sum of one node's blocks.
@@ -101,9 +107,16 @@ impl Analytics {
         let (mut best, mut failures) = (Summaries::<S>::new(), BTreeMap::new());
         for _ in 0..2 {
             let hidden = self.hidden_service().map(str::to_owned);
-            let request = &request(Scan { window, filter: filter.clone(), asked: asked.clone(), hidden });
-            let ask = |node| async move { (node, self.ask::<Summaries<S>>(node, request).await) };
-            for (node, answer) in rpc::ask_each(Vec::from_iter(asked.clone()), ask).await {
+            let mut scan =
+                Scan { window, filter: filter.clone(), asked: BTreeSet::new(), hidden, unasked: None };
+            if asked.len() <= NAMED_MAX {
+                scan.asked = asked.clone();
+            } else {
+                scan.unasked = Some(view.members.keys().filter(|id| !asked.contains(id)).copied().collect());
+            }
+            for (node, answer) in
+                self.ask_all::<Summaries<S>>(Vec::from_iter(asked.clone()), &request(scan)).await
+            {
                 match answer {
                     Ok(summaries) => keep_best(&mut best, summaries),
                     Err(error) => {
@@ -133,7 +146,16 @@ impl Analytics {
     }
 
     /// This node's encoded answer.
-    pub(super) async fn scan<S: Summary>(&self, scan: Scan) -> Result<Vec<u8>, Error> {
+    pub(super) async fn scan<S: Summary>(&self, mut scan: Scan) -> Result<Vec<u8>, Error> {
+        if let Some(unasked) = &scan.unasked {
+            let view = self.0.peers.view();
+            scan.asked = view
+                .members
+                .with_status(Status::Alive)
+                .map(|(id, _)| *id)
+                .filter(|id| !unasked.contains(id))
+                .collect();
+        }
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.flush()).await;
         let inner = Arc::clone(&self.0);
         let work = move || codec::encode(&scan.run::<S>(&inner.database, inner.peers.me)?);

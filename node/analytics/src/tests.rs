@@ -40,7 +40,9 @@ fn add(database: &Database, time: u64, services: usize) {
 
 fn everything(database: &Database, table: usize) -> Summaries<Traffic> {
     let window = Window { table, from: 0, to: u64::MAX, step: 1 };
-    Scan { window, filter: Filter::default(), asked: [].into(), hidden: None }.run(database, node()).unwrap()
+    Scan { window, filter: Filter::default(), asked: [].into(), hidden: None, unasked: None }
+        .run(database, node())
+        .unwrap()
 }
 
 fn requests(database: &Database, table: usize) -> u64 {

@@ -64,6 +64,9 @@ pub enum RareBranch {
     DialledSilentPop,
     LaggingNode,
     SlowRegion,
+    FollowedDelegates,
+    StoppedFollowing,
+    PopAcknowledgedAsWhole,
 }
 
 /// The simulated process to which the running code belongs.

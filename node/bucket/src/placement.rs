@@ -57,7 +57,7 @@ impl Topology {
         let mut topology = Self { voters: expected_voters(catalog), ..Self::default() };
         let lagging = Lagging::of(catalog);
         let has_durable = view.members.values().any(|known| known.is_durable());
-        for (id, known) in &view.members {
+        for (id, known) in view.members.iter() {
             let claim = &known.profile.ticket.claim;
             let (name, region, pop) =
                 (known.profile.name().to_owned(), claim.region.clone(), claim.pop.clone());

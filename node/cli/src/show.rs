@@ -149,7 +149,7 @@ pub(super) fn status(s: StatusReport) -> String {
         let _ = writeln!(text, "path    {line}");
     }
     if let Some(group) = &s.group {
-        for line in mesh::group(group) {
+        for line in mesh::group(group, &s.added_shields) {
             let _ = writeln!(text, "region  {line}");
         }
         let _ = writeln!(text, "trust   {}", mesh::trust(&s));

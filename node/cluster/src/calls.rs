@@ -16,10 +16,14 @@ pub fn class(call: &Call) -> (&'static str, usize) {
         Call::Group(_) => ("raft", 512),
         Call::Propose(_) => ("proposals", 512),
         Call::Head => ("heads", 256),
-        Call::Push { .. } | Call::Missing(_) | Call::Compare(..) => ("replication", 256),
+        Call::Push { .. } | Call::PushToPop { .. } | Call::Missing(_) | Call::Compare(..) => {
+            ("replication", 256)
+        }
         // Each answer holds the whole catalog.
-        Call::Catalog => ("catalogs", 4),
-        Call::Receipt { .. } => ("receipts", 256),
+        Call::Catalog | Call::CatalogPart(_) => ("catalogs", 4),
+        Call::News(_) => ("news", 512),
+        Call::Spread { .. } => ("spreads", 64),
+        Call::Receipt { .. } | Call::PopReceipt { .. } => ("receipts", 256),
         // A peer must not be able to make this node flood a third one.
         Call::PingFor(_) => ("probes", 32),
         // Each may write to disk.
@@ -27,9 +31,12 @@ pub fn class(call: &Call) -> (&'static str, usize) {
         Call::Telemetry(_) => ("telemetry", 128),
         Call::Analytics(_) | Call::Admin(_) => ("operator", OPERATOR_CALLS_MAX + 256),
         Call::Lookups(_) | Call::FullLookups(_) => ("lookups", 256),
-        Call::Ping | Call::Leases | Call::Counts(_) | Call::RoundTrips(_) | Call::Detour { .. } => {
-            ("immediate", 0)
-        }
+        Call::Ping
+        | Call::Leases
+        | Call::Load
+        | Call::Counts(_)
+        | Call::RoundTrips(_)
+        | Call::Detour { .. } => ("immediate", 0),
     }
 }
 
@@ -38,6 +45,10 @@ pub fn answer_now(replication: &Replication, call: &Call) -> Reply {
     match call {
         Call::Ping => Reply::Pong,
         Call::Leases => replication.leases.answer(),
+        Call::Load => {
+            let view = replication.view.borrow();
+            Reply::Load(view.members.get(&view.me).map(|me| me.load).unwrap_or_default())
+        }
         _ => Reply::Refused(Refusal::Busy),
     }
 }
@@ -48,10 +59,21 @@ pub async fn answer(replication: &Replication, prober: &Prober, from: NodeId, ca
     match call {
         Call::PingFor(node) => prober.answer(node).await,
         Call::Group(_) | Call::Propose(_) | Call::Head => group.answer(from, call).await,
-        Call::Push { .. } | Call::Missing(_) | Call::Compare(..) | Call::Catalog => {
-            replicator.answer(from, call).await
-        }
+        Call::Push { .. }
+        | Call::Missing(_)
+        | Call::PushToPop { .. }
+        | Call::Compare(..)
+        | Call::Catalog
+        | Call::CatalogPart(_) => replicator.answer(from, call).await,
         Call::Receipt { id, wait_ms } => acks.answer(from, id, wait_ms).await,
+        Call::PopReceipt { id, wait_ms } => acks.answer_by_pop(from, id, wait_ms).await,
+        Call::News(request) => {
+            replication.gossip.news(request).await.map_or(Reply::Refused(Refusal::Busy), Reply::News)
+        }
+        Call::Spread { nodes, timeout_ms, call } => {
+            let view = replication.view.borrow().clone();
+            starling_link::spread::answer(&*replication.link, &view, nodes, timeout_ms, &call).await
+        }
         _ => answer_now(replication, &call),
     }
 }

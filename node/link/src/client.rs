@@ -264,6 +264,8 @@ impl Inner {
             wire::Call::Analytics(_)
                 | wire::Call::Admin(_)
                 | wire::Call::Catalog
+                | wire::Call::CatalogPart(_)
+                | wire::Call::Spread { .. }
                 | wire::Call::Detour { .. }
                 | wire::Call::RoundTrips(_)
                 | wire::Call::Telemetry(_)
@@ -530,5 +532,11 @@ fn protocol_of(call: &wire::Call) -> u8 {
         wire::Call::Compare(..) | wire::Call::Catalog => 6,
         wire::Call::Counts(_) => 7,
         wire::Call::Detour { .. } | wire::Call::RoundTrips(_) => 8,
+        wire::Call::PushToPop { .. }
+        | wire::Call::PopReceipt { .. }
+        | wire::Call::News(_)
+        | wire::Call::CatalogPart(_)
+        | wire::Call::Load
+        | wire::Call::Spread { .. } => 9,
     }
 }

@@ -68,8 +68,14 @@ impl Inner {
             | Call::Missing(_)
             | Call::Compare(..)
             | Call::Receipt { .. }
+            | Call::PushToPop { .. }
+            | Call::PopReceipt { .. }
+            | Call::News(_)
+            | Call::Load
             | Call::Detour { .. } => self.control.as_ref(),
             Call::Catalog
+            | Call::CatalogPart(_)
+            | Call::Spread { .. }
             | Call::Certificates(_)
             | Call::Telemetry(_)
             | Call::Analytics(_)

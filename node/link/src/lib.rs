@@ -48,6 +48,7 @@ pub mod rpc;
 mod server;
 mod settings;
 mod slots;
+pub mod spread;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use starling_proto::{
     NodeId,
-    members::View,
+    members::{self, NewsRequest, PopNews, View},
     purge::{Batch, EntryId},
     wire::{self, Call, Lease, Reach, Refusal, Reply},
 };
 
-use super::{AskErrorKind, Caller, Link, Peer};
+use super::{AskErrorKind, Caller, Link, Peer, spread};
 
 /// The nodes that one caller asks at a time.
-const CONCURRENCY: usize = 64;
+pub(crate) const CONCURRENCY: usize = 64;
 
 pub const EARLIER_RELEASE: &str = "it runs an earlier release";
 
@@ -55,7 +55,11 @@ pub async fn call<R: Rpc>(
     request: R,
     timeout: Duration,
 ) -> Result<R::Reply, CallError> {
-    let refusal = match link.call(to, request.into_call(), timeout).await.map_err(|error| error.kind) {
+    read::<R>(link.call(to, request.into_call(), timeout).await.map_err(|error| error.kind))
+}
+
+pub(crate) fn read<R: Rpc>(outcome: Result<Reply, AskErrorKind>) -> Result<R::Reply, CallError> {
+    let refusal = match outcome {
         Ok(Reply::Refused(refusal)) | Err(AskErrorKind::Refused(refusal)) => refusal,
         Ok(reply) => return R::read(reply),
         Err(kind) => return Err(CallError::Link(kind)),
@@ -95,16 +99,31 @@ impl Nodes {
         call(link, peer, request, timeout).await
     }
 
-    /// Sends the same request to several nodes.
+    /// Puts the same question to several nodes. It must be safe to repeat: see [`spread`].
     pub async fn ask_all<R: Rpc + Clone>(
         &self,
         nodes: Vec<NodeId>,
         request: R,
         timeout: Duration,
     ) -> BTreeMap<NodeId, Result<R::Reply, CallError>> {
-        let request = &request;
-        let ask = |node| async move { (node, self.call(node, request.clone(), timeout).await) };
-        ask_each(nodes, ask).await.into_iter().collect()
+        let mut replies = BTreeMap::new();
+        self.for_each_reply(nodes, request, timeout, |node, reply| drop(replies.insert(node, reply))).await;
+        replies
+    }
+
+    /// The same for a caller that merges the replies as they arrive.
+    pub async fn for_each_reply<R: Rpc + Clone>(
+        &self,
+        nodes: Vec<NodeId>,
+        request: R,
+        timeout: Duration,
+        mut each: impl FnMut(NodeId, Result<R::Reply, CallError>),
+    ) {
+        let (view, link) = ((self.view)(), self.link.as_ref().map(|link| link as &dyn Caller));
+        let mut replies = std::pin::pin!(spread::ask(link, &view, nodes, &request, timeout));
+        while let Some((node, reply)) = replies.next().await {
+            each(node, reply);
+        }
     }
 }
 
@@ -133,6 +152,9 @@ macro_rules! requests {
 requests! {
     Push { batch: Batch, relay: Vec<NodeId> } = Call::Push { batch, relay } => Reached(Vec<Reach>);
     Receipt { id: EntryId, wait_ms: u32 } = Call::Receipt { id, wait_ms } => Receipt(Option<wire::Receipt>);
+    PopReceipt { id: EntryId, wait_ms: u32 } = Call::PopReceipt { id, wait_ms } => PopReceipt(Option<wire::PopReceipt>);
+    News { request: NewsRequest } = Call::News(request) => News(Vec<PopNews>);
+    Load {} = Call::Load => Load(members::Load);
     Head {} = Call::Head => Head(Option<Lease>);
     Leases {} = Call::Leases => Leases(Vec<Lease>);
     Analytics { request: Bytes } = Call::Analytics(request) => Analytics(Bytes);

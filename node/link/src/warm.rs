@@ -11,7 +11,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeSet,
+    collections::BTreeMap,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
@@ -108,13 +108,12 @@ impl Inner {
     pub(super) fn targets(&self, view: &View) -> Vec<Target> {
         let here = &self.auth.identity.ticket.claim;
         let shields = self.shields.lock().clone();
-        let mut ids = BTreeSet::from_iter(self.peers.all().iter().map(|peer| peer.id));
-        ids.extend(&shields);
+        let mut peers = BTreeMap::from_iter(shields.iter().map(|id| (*id, None)));
+        peers.extend(self.peers.all().into_iter().map(|peer| (peer.id, Some(peer))));
 
         let mut wanted = Vec::new();
-        for id in ids {
+        for (id, peer) in peers {
             let Some(member) = view.members.get(&id) else { continue };
-            let peer = self.peers.get(id);
             if member.status != Status::Alive {
                 if let Some(peer) = peer {
                     // Its failures say nothing about TCP.

@@ -8,6 +8,7 @@ use super::{
     target::Outgoing,
 };
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::time::{Instant, timeout};
 
 /// One origin's check results. It starts as healthy.
@@ -44,9 +45,28 @@ impl HealthState {
         if turned {
             self.unhealthy = !good;
             self.against = 0;
+            if good {
+                UNHEALTHY.fetch_sub(1, Relaxed)
+            } else {
+                UNHEALTHY.fetch_add(1, Relaxed)
+            };
         }
         turned
     }
+}
+
+impl Drop for HealthState {
+    fn drop(&mut self) {
+        UNHEALTHY.fetch_sub(self.unhealthy.into(), Relaxed);
+    }
+}
+
+/// The origins of this process that fail their checks.
+static UNHEALTHY: AtomicUsize = AtomicUsize::new(0);
+
+/// Whether any origin of this process fails its checks. If none does, nobody needs to look at all services.
+pub fn has_unhealthy_origin() -> bool {
+    UNHEALTHY.load(Relaxed) > 0
 }
 
 /// Runs one check on a new connection, so that connecting is tested too.

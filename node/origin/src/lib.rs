@@ -90,6 +90,7 @@ mod window;
 
 pub use access::{Access, ServiceConnectors};
 pub use error::{BadResponse, FetchError, FetchErrorKind, PoolError};
+pub use health_check::has_unhealthy_origin;
 pub use maps::{Request, Response};
 pub use metrics::{Usage, UsageMeter};
 pub use pool::{OriginHealth, Pool};

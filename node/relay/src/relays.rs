@@ -356,8 +356,9 @@ impl Inner {
             let relayed: Vec<NodeId> = suspects.filter(has_relay).collect();
             self.with_relays.store((!relayed.is_empty()).then(|| {
                 let mut view = View::clone(&view);
-                for (_, member) in view.members.iter_mut().filter(|(node, _)| relayed.contains(node)) {
-                    (member.status, member.passed_over) = (Status::Alive, false);
+                for node in &relayed {
+                    view.members
+                        .update(node, |member| (member.status, member.passed_over) = (Status::Alive, false));
                 }
                 Arc::new(view)
             }));

@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{NodeState, PopSummary, RosterEntry, Status};
+use super::{NewsRequest, NodeState, PopNews, PopSummary, RosterEntry, Status};
 use crate::{NodeId, roster::Roster};
 
 /// Something that happened. Tickets in it have been checked, and authors are who they claim to be.
@@ -19,6 +19,8 @@ pub enum Input {
         from: NodeId,
         summary: Arc<PopSummary>,
     },
+    /// How an [`Output::AskForNews`] ended; `None` if there was no answer.
+    News(Option<Vec<PopNews>>),
     /// A second-hand list of nodes. It is used only for nodes and PoPs that are not yet known.
     Roster(Vec<RosterEntry>),
     /// A node accepted a request.
@@ -64,6 +66,8 @@ pub enum Output {
         /// The intermediary; `None` for a direct probe.
         via: Option<NodeId>,
     },
+    /// Ask this node for news of other PoPs, and always report by [`Input::News`].
+    AskForNews { node: NodeId, request: NewsRequest },
     /// The view changed and should be published. Emitted at most once per input.
     Changed,
     /// Greet a node that is known second-hand or may have returned.

@@ -62,6 +62,7 @@ impl Members {
         self.report_silent(out);
         let change = self.remote_pops.tick(&self.settings, now);
         self.apply(change, out);
+        self.follow(now, out);
         self.has_changed |= self.hot.tick(self.settings.heartbeat_ms, now);
         self.has_changed |= self.rings.tick(self.settings.previous_ring_ms, now);
         self.has_changed |= std::mem::take(&mut self.is_stale);
@@ -185,7 +186,7 @@ impl Members {
             return self.near.get_mut(&node);
         }
         if !self.met.contains_key(&node) {
-            let profile = self.remote_pops.profile(&node, None)?.clone();
+            let profile = self.listed_profile(&node)?.clone();
             if !self.has_room_met(out) {
                 return None;
             }

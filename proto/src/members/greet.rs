@@ -1,25 +1,21 @@
 //! Which nodes to be connected to.
 
 use core::net::SocketAddr;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::{Members, Profile, Status, failure_detector::mix, profile::Place};
-use crate::{NodeId, UnixMs};
+use super::{Members, Profile, failure_detector::mix, summarise::SPEAKERS};
+use crate::NodeId;
 
 /// A node dials neighbours until it has this many connections in its PoP. Gossip reaches the others through these.
 const NEAR_TARGET: usize = 6;
 
 impl Members {
     /// The nodes that should be connected to and are not, most wanted first: a few of the own PoP, and of others so many
-    /// that `target` of them are connected, spread over PoPs, the own region first.
+    /// that `target` of them are connected, spread over PoPs, the own region first. In a large mesh those are delegates: the
+    /// two of a PoP share the target, and a follower wants none.
     ///
     /// Dead nodes are not among them; those of the own PoP come as [`Output::Greet`](super::Output::Greet).
-    pub fn greet_candidates(
-        &self,
-        connected: &BTreeSet<NodeId>,
-        target: usize,
-        now: UnixMs,
-    ) -> Vec<(NodeId, SocketAddr)> {
+    pub fn greet_candidates(&self, connected: &BTreeSet<NodeId>, target: usize) -> Vec<(NodeId, SocketAddr)> {
         let mut near: Vec<(&NodeId, &Profile)> = self
             .near
             .iter()
@@ -35,50 +31,41 @@ impl Members {
         let wanted = near.into_iter().filter(|(node, _)| !connected.contains(*node)).take(missing);
         let mut candidates: Vec<(NodeId, SocketAddr)> =
             wanted.map(|(node, profile)| (*node, profile.addresses.mesh)).collect();
-        candidates.extend(self.remote_candidates(connected, target, now));
+        if !self.is_following() {
+            candidates.extend(self.remote_candidates(connected, target));
+        }
         candidates
     }
 
     /// In rounds: each takes one more node of every PoP, until there are enough.
-    fn remote_candidates(
-        &self,
-        connected: &BTreeSet<NodeId>,
-        target: usize,
-        now: UnixMs,
-    ) -> Vec<(NodeId, SocketAddr)> {
-        let mut wanted: Vec<(Rank, NodeId, SocketAddr)> = Vec::new();
-        let mut connections = 0;
-        for (place, nodes) in self.remote_by_pop(now) {
-            let is_elsewhere = place.region != self.place.region;
-            let (here, mut missing): (Vec<_>, Vec<_>) =
-                nodes.into_iter().partition(|(node, _)| connected.contains(node));
-            connections += here.len();
-            missing.sort_unstable_by_key(|(node, _)| mix(self.me(), *node));
-            for (round, (node, address)) in (here.len()..).zip(missing) {
-                wanted.push((Rank { round, is_elsewhere, spread: mix(self.me(), node) }, node, address));
-            }
-        }
-        wanted.sort_unstable_by_key(|(rank, ..)| *rank);
-        let missing = target.saturating_sub(connections);
-        wanted.into_iter().take(missing).map(|(_, node, address)| (node, address)).collect()
-    }
-
-    /// The nodes of other PoPs that live, as far as is known.
-    fn remote_by_pop(&self, now: UnixMs) -> BTreeMap<Place, BTreeMap<NodeId, SocketAddr>> {
-        let mut pops: BTreeMap<Place, BTreeMap<NodeId, SocketAddr>> = BTreeMap::new();
-        let mut add = |node: NodeId, profile: &Profile| {
-            pops.entry(profile.place()).or_default().insert(node, profile.addresses.mesh);
+    fn remote_candidates(&self, connected: &BTreeSet<NodeId>, target: usize) -> Vec<(NodeId, SocketAddr)> {
+        let known = &self.directory.known;
+        let (per_pop, target) = if self.following.has_delegates {
+            (SPEAKERS, target.div_ceil(SPEAKERS))
+        } else {
+            (usize::MAX, target)
         };
-        self.remote_pops.each(&self.settings, now, |node, listed| {
-            let is_met = self.met.contains_key(&node) || self.near.contains_key(&node) || node == self.me();
-            if !is_met && listed.status.is_in_ring() {
-                add(node, listed.profile);
+        let counts = |node: &&NodeId| {
+            let pop = known.pop_of(node).filter(|pop| pop.name != self.place);
+            pop.is_some_and(|pop| pop.live.binary_search(node).is_ok_and(|rank| rank < per_pop))
+        };
+        let missing = target.saturating_sub(connected.iter().filter(counts).count());
+        let mut wanted: Vec<(Rank, NodeId)> = Vec::new();
+        for pop in known.pops().filter(|pop| missing > 0 && pop.name != self.place) {
+            let is_elsewhere = pop.name.region != self.place.region;
+            let (here, mut others): (Vec<NodeId>, Vec<NodeId>) =
+                pop.live.iter().take(per_pop).partition(|node| connected.contains(node));
+            others.sort_unstable_by_key(|node| mix(self.me(), *node));
+            for (round, node) in (here.len()..).zip(others) {
+                wanted.push((Rank { round, is_elsewhere, spread: mix(self.me(), node) }, node));
             }
-        });
-        for (node, record) in self.met.iter().filter(|(_, record)| record.status <= Status::Suspect) {
-            add(*node, record.profile());
         }
-        pops
+        wanted.sort_unstable();
+        wanted
+            .into_iter()
+            .take(missing)
+            .map(|(_, node)| (node, known[&node].profile.addresses.mesh))
+            .collect()
     }
 }
 

@@ -18,7 +18,7 @@
 //!
 //! Every node of this PoP has a record. Other PoPs are known from their speakers' summaries, and their nodes get a
 //! record only when contacted or sought. In a large PoP a node applies the timeouts only to the few neighbours that it
-//! watches: see `watch`.
+//! watches: see `watch`. In a large mesh it hears of other PoPs through its delegates, which are the speakers: see `news`.
 //!
 //! Invariants:
 //! - A node is dead only if it was silent on every path for `dead_after_ms` while this node ran, its ticket expired, or
@@ -27,11 +27,14 @@
 //! - At most `members_max` nodes are known. Second-hand entries never displace a live node of this PoP.
 //! - Equal inputs at equal times make equal machines: whom to ask for a probe follows from the node ids.
 
+mod directory;
 mod event;
 mod failure_detector;
 mod greet;
 mod hot;
+mod member_map;
 mod nearest;
+mod news;
 mod path;
 mod profile;
 mod receive;
@@ -48,6 +51,8 @@ mod watch;
 pub use event::{Input, Notice, Output};
 pub(crate) use failure_detector::mix;
 pub use hot::HOT_SET_MAX;
+pub use member_map::{MemberMap, PopMembers};
+pub use news::{NewsRequest, PopNews, ROSTERS_ASKED_MAX};
 pub use profile::{Addresses, HOT_KEYS_MAX, Health, Load, NodeState, Own, Profile, WEIGHTS};
 pub use settings::Settings;
 pub use summary::{PopSummary, ROSTER_MAX, RosterEntry};
@@ -57,10 +62,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     NodeId, UnixMs,
-    members::{hot::Hot, profile::Place, record::Record, remote_pops::RemotePops, rings::Rings},
+    members::{
+        directory::Directory, hot::Hot, news::Following, record::Record, remote_pops::RemotePops,
+        rings::Rings,
+    },
     roster::Roster,
     ticket::Ticket,
-    traffic::{FailoverTarget, Pops},
+    traffic::{FailoverTarget, PopName, Pops},
 };
 
 /// Nodes of other PoPs with a record of their own, at most.
@@ -72,7 +80,7 @@ pub struct Members {
     settings: Settings,
     /// This node's advertised state.
     own: NodeState,
-    place: Place,
+    place: PopName,
     started_ms: UnixMs,
     /// The time of the last input.
     last_ms: UnixMs,
@@ -83,6 +91,8 @@ pub struct Members {
     /// Nodes of other PoPs that were met, or looked for.
     met: BTreeMap<NodeId, Record>,
     remote_pops: RemotePops,
+    directory: Directory,
+    following: Following,
     rings: Rings,
     hot: Hot,
     expected: Arc<Roster>,
@@ -114,6 +124,8 @@ impl Members {
             near: BTreeMap::new(),
             met: BTreeMap::new(),
             remote_pops: RemotePops::default(),
+            directory: Directory::default(),
+            following: Following::default(),
             rings: Rings::default(),
             hot: Hot::default(),
             expected: Arc::default(),
@@ -126,6 +138,7 @@ impl Members {
             is_ring_stale: true,
         };
         members.update_ring(now);
+        members.update_directory(now);
         members.has_changed = false;
         members
     }
@@ -141,6 +154,7 @@ impl Members {
             Input::Heard(state) => self.on_message(*state, false, now, &mut outputs),
             Input::Greeted(state) => self.on_message(*state, true, now, &mut outputs),
             Input::Summary { from, summary } => self.on_summary(from, &summary, now, &mut outputs),
+            Input::News(news) => self.on_news(news, now, &mut outputs),
             Input::Roster(entries) => self.on_roster(&entries, now, &mut outputs),
             Input::LinkOk { node, took_us } => self.answered(node, Some(took_us), now, &mut outputs),
             Input::LinkFailed { node, refused } => self.failed(node, refused, now, &mut outputs),
@@ -164,6 +178,7 @@ impl Members {
         self.update_ring(now);
         if std::mem::take(&mut self.has_changed) {
             self.is_stale = false;
+            self.update_directory(now);
             outputs.push(Output::Changed);
         }
         outputs
@@ -203,25 +218,15 @@ impl Members {
         if let Some(record) = record {
             return record.profile().ticket == *ticket;
         }
-        let place = Place { region: claim.region.clone(), pop: claim.pop.clone() };
+        let place = PopName::of(claim);
         self.remote_pops.profile(&claim.node, Some(&place)).is_some_and(|profile| profile.ticket == *ticket)
     }
 
-    /// The mesh at `now`. Every node is cloned, so take it when [`Output::Changed`] says so and share it.
+    /// The mesh at `now`. Take it when [`Output::Changed`] says so, and share it.
     pub fn view(&self, now: UnixMs) -> View {
-        let mut members: BTreeMap<NodeId, Member> = BTreeMap::new();
-        self.remote_pops.each(&self.settings, now, |node, listed| {
-            let mut record = Record::advertised(listed.profile.clone(), listed.heard_ms);
-            record.shown = listed.status;
-            members.insert(node, record.member());
-        });
-        let records = self.met.iter().chain(&self.near);
-        members.extend(records.map(|(node, record)| (*node, record.member())));
-        members.insert(self.me(), self.own_member(now));
-        self.expected.complete(&mut members, self.me());
         View {
             me: self.me(),
-            members,
+            members: self.shown_members(now),
             ring: self.rings.ring(),
             previous: self.rings.previous(),
             hot: self.hot.set(),
@@ -253,6 +258,12 @@ impl Members {
         let mut record = Record::new(self.own.clone(), true, now);
         record.shown = self.own_status();
         record.member()
+    }
+
+    /// The profile that a node's PoP lists.
+    fn listed_profile(&self, node: &NodeId) -> Option<&Profile> {
+        let place = self.directory.known.get(node).map(|member| member.profile.place());
+        self.remote_pops.profile(node, place.as_ref())
     }
 
     /// Nodes known, this one included; some may count twice.

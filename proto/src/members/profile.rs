@@ -9,7 +9,7 @@ use crate::{
     Key, NodeId,
     purge::Versions,
     ticket::Ticket,
-    traffic::{FailoverTarget, RouteStatus},
+    traffic::{FailoverTarget, PopName, RouteStatus},
 };
 
 /// Ring weights are clamped to this range.
@@ -45,20 +45,13 @@ impl Profile {
         &self.ticket.claim.name
     }
 
-    pub(super) fn place(&self) -> Place {
-        Place { region: self.ticket.claim.region.clone(), pop: self.ticket.claim.pop.clone() }
+    pub(super) fn place(&self) -> PopName {
+        PopName::of(&self.ticket.claim)
     }
 
-    pub(super) fn stands_in(&self, place: &Place) -> bool {
+    pub(super) fn stands_in(&self, place: &PopName) -> bool {
         self.ticket.claim.region == place.region && self.ticket.claim.pop == place.pop
     }
-}
-
-/// A PoP: the same name in two regions is two PoPs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
-    pub(super) region: String,
-    pub(super) pop: String,
 }
 
 /// How busy a node is.

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    HOT_KEYS_MAX, MET_MAX, Members, NodeState, Notice, Output, PopSummary, RosterEntry, Status, WEIGHTS,
-    path::Path, record::Record, remote_pops::Change,
+    HOT_KEYS_MAX, MET_MAX, Member, Members, NodeState, Notice, Output, PopSummary, RosterEntry, Status,
+    WEIGHTS, path::Path, record::Record, remote_pops::Change,
 };
 use crate::{NodeId, UnixMs};
 
@@ -111,6 +111,9 @@ impl Members {
     ) {
         let speaks_for_own = summary.region == self.place.region && summary.pop == self.place.pop;
         if speaks_for_own {
+            if from < self.me() {
+                self.last_sent.by_first = Some((Arc::clone(summary), now));
+            }
             return self.on_roster(&summary.roster, now, out);
         }
         let stands_elsewhere = self.near.contains_key(&from)
@@ -122,6 +125,19 @@ impl Members {
             return;
         }
         let change = self.remote_pops.summary(from, summary, self.remote_max(), now);
+        self.on_listed(summary, change, out);
+    }
+
+    /// Applies the effects of another PoP's summary.
+    pub(super) fn on_listed(&mut self, summary: &PopSummary, change: Change, out: &mut Vec<Output>) {
+        for entry in summary.roster.iter().filter(|_| change.has_changed) {
+            let has_returned = |record: &Record| {
+                record.status == Status::Left && record.profile().incarnation < entry.profile.incarnation
+            };
+            if self.met.get(&entry.profile.node()).is_some_and(has_returned) {
+                self.met.remove(&entry.profile.node());
+            }
+        }
         if change.has_changed && summary.region == self.place.region {
             for entry in &summary.roster {
                 self.notice_shared_name(entry.profile.node(), entry.profile.name(), out);
@@ -243,7 +259,10 @@ impl Members {
             self.notice_shared_name(node, &name, out);
         }
         out.push(Output::Turned { node, from: None, to: record.status });
-        self.has_changed = true;
+        // A first call from a node that its PoP has listed is no news.
+        let is_as_shown =
+            |shown: &Member| shown.status == record.status && shown.profile == *record.profile();
+        self.has_changed |= is_near || !self.directory.known.get(&node).is_some_and(is_as_shown);
         if is_near {
             let now = self.last_ms;
             let until_ms = *self.joining_until_ms.get_or_insert(now + self.settings.suspect_after_ms);

@@ -45,6 +45,18 @@ pub(super) struct Record {
     pub(super) was_here_before: bool,
     /// The address from which it greeted with an earlier incarnation than the known one. It is to learn of that.
     pub(super) behind_at: Option<SocketAddr>,
+    /// What the directory has of it.
+    pub(super) published: Option<Edition>,
+}
+
+/// It differs whenever the [`Member`] of a record would, and is cheap to compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Edition {
+    /// The incarnation, the number of the heartbeat, and whether it is first-hand.
+    state: (u64, u64, bool),
+    status: Status,
+    heard_ms: Option<UnixMs>,
+    rtt_us: Option<u32>,
 }
 
 impl Record {
@@ -69,6 +81,7 @@ impl Record {
             came_ms: now,
             was_here_before: false,
             behind_at: None,
+            published: None,
         }
     }
 
@@ -136,6 +149,16 @@ impl Record {
 
     pub(super) fn is_forgettable(&self, settings: &Settings, now: UnixMs) -> bool {
         self.is_out() && now.saturating_sub(self.since_ms) > settings.forget_after_ms
+    }
+
+    /// `is_near` is false for a node of another PoP, whose reports say when it was heard.
+    pub(super) fn edition(&self, is_near: bool) -> Edition {
+        Edition {
+            state: (self.profile().incarnation, self.state.seq, self.is_first_hand),
+            status: self.shown,
+            heard_ms: (is_near || self.shown != Status::Alive).then_some(self.heard_ms),
+            rtt_us: self.path.rtt_us,
+        }
     }
 
     pub(super) fn member(&self) -> Member {

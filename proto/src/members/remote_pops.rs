@@ -4,9 +4,14 @@
 //! evaluated per PoP. A PoP's nodes are those that any of its speakers lists. A speaker that falls silent while another
 //! continues is dropped.
 
-use std::{collections::BTreeMap, sync::Arc};
+mod news;
 
-use super::{PopSummary, Profile, ROSTER_MAX, RosterEntry, Settings, Status, profile::Place};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{PopSummary, Profile, ROSTER_MAX, RosterEntry, Settings, Status};
 use crate::{
     NodeId, UnixMs,
     traffic::{PopName, PopReport},
@@ -18,9 +23,11 @@ const SPEAKERS_MAX: usize = 4;
 /// All PoPs but the own.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RemotePops {
-    pops: BTreeMap<Place, Pop>,
+    pops: BTreeMap<PopName, Pop>,
     /// Nodes of all PoPs, the gone ones included.
     nodes: usize,
+    /// The PoPs whose listing has changed since this was last taken.
+    changed: BTreeSet<PopName>,
 }
 
 #[derive(Clone, Debug)]
@@ -30,6 +37,8 @@ struct Pop {
     advertised: Vec<RosterEntry>,
     /// When the PoP was last heard from.
     heard_ms: UnixMs,
+    /// The time of its latest report that came through a delegate, or else when it became known.
+    relayed_ms: UnixMs,
     /// Nodes that are listed no more, and since when.
     gone: BTreeMap<NodeId, (Profile, UnixMs)>,
     /// The status by silence.
@@ -78,7 +87,7 @@ impl RemotePops {
         now: UnixMs,
     ) -> Change {
         let mut change = Change::default();
-        let place = Place { region: summary.region.clone(), pop: summary.pop.clone() };
+        let place = PopName { region: summary.region.clone(), pop: summary.pop.clone() };
         if !self.pops.contains_key(&place) && self.nodes >= nodes_max {
             change.forgotten = self.forget_gone();
             change.is_full = self.nodes >= nodes_max;
@@ -123,6 +132,9 @@ impl RemotePops {
             return Change { has_changed: false, ..change };
         }
         self.nodes = self.nodes - self.pops.get(&place).map_or(0, |pop| pop.nodes) + pop.nodes;
+        if change.has_changed {
+            self.changed.insert(place.clone());
+        }
         self.pops.insert(place, pop);
         change
     }
@@ -147,6 +159,7 @@ impl RemotePops {
         if self.nodes >= nodes_max {
             return Change { is_full: true, ..Change::default() };
         }
+        self.changed.insert(place.clone());
         let pop = self.pops.entry(place).or_insert_with(|| Pop::new(now));
         pop.advertised.push(entry.clone());
         pop.expires_ms = pop.expires_ms.min(entry.profile.ticket.claim.expires_ms);
@@ -162,17 +175,23 @@ impl RemotePops {
         self.pops.retain(|place, pop| {
             if now.saturating_sub(pop.heard_ms) > forget_after_ms {
                 change.forgotten.extend(pop.profiles(place).into_keys().chain(pop.gone.keys().copied()));
+                self.changed.insert(place.clone());
                 return false;
             }
-            change.has_changed |= pop.tick(place, settings, now);
+            let mut has_changed = pop.tick(place, settings, now);
             pop.gone.retain(|node, (_, since_ms)| {
                 let is_kept = now.saturating_sub(*since_ms) <= settings.forget_after_ms;
                 if !is_kept {
                     pop.nodes -= 1;
                     change.forgotten.push(*node);
+                    has_changed = true;
                 }
                 is_kept
             });
+            if has_changed {
+                self.changed.insert(place.clone());
+                change.has_changed = true;
+            }
             true
         });
         change.has_changed |= !change.forgotten.is_empty();
@@ -192,6 +211,7 @@ impl RemotePops {
             let pop = self.pops.remove(&place).expect("it was just found");
             self.nodes -= pop.nodes;
             forgotten.extend(pop.profiles(&place).into_keys());
+            self.changed.insert(place);
         }
         forgotten
     }
@@ -201,34 +221,41 @@ impl RemotePops {
         let later = |at: &mut UnixMs| *at = at.saturating_add(slept_ms).min(now);
         for pop in self.pops.values_mut() {
             later(&mut pop.heard_ms);
+            later(&mut pop.relayed_ms);
             pop.speakers.values_mut().for_each(|word| later(&mut word.heard_ms));
         }
     }
 
-    /// Calls `each` for every node, those that are gone included.
-    pub(super) fn each(&self, settings: &Settings, now: UnixMs, mut each: impl FnMut(NodeId, Listed<'_>)) {
-        for (place, pop) in &self.pops {
-            for (node, (profile, since_ms)) in &pop.gone {
-                each(*node, Listed { profile, status: Status::Dead, heard_ms: *since_ms });
-            }
-            pop.each_listed(place, settings, now, &mut each);
-        }
+    pub(super) fn take_changed(&mut self) -> BTreeSet<PopName> {
+        std::mem::take(&mut self.changed)
     }
 
-    /// As [`Self::each`], but only nodes that are listed by a speaker of their PoP.
-    pub(super) fn each_spoken(
-        &self,
-        settings: &Settings,
-        now: UnixMs,
-        mut each: impl FnMut(NodeId, Listed<'_>),
-    ) {
-        for (place, pop) in self.pops.iter().filter(|(_, pop)| pop.advertised.is_empty()) {
-            pop.each_listed(place, settings, now, &mut each);
+    /// The nodes of a PoP, those that are gone included. A silent PoP makes all of them suspect or dead.
+    pub(super) fn listing(&self, place: &PopName, now: UnixMs) -> BTreeMap<NodeId, Listed<'_>> {
+        let Some(pop) = self.pops.get(place) else { return BTreeMap::new() };
+        let mut all = pop.listed(place);
+        for listed in all.values_mut() {
+            let has_expired = listed.profile.ticket.has_expired(now);
+            listed.status = if has_expired { Status::Dead } else { listed.status.max(pop.status) };
         }
+        for (node, (profile, since_ms)) in &pop.gone {
+            all.entry(*node).or_insert(Listed { profile, status: Status::Dead, heard_ms: *since_ms });
+        }
+        all
+    }
+
+    /// Whether the nodes of a PoP are known from its speakers, and not second-hand.
+    pub(super) fn is_spoken_for(&self, place: &PopName) -> bool {
+        self.pops.get(place).is_some_and(|pop| pop.advertised.is_empty())
+    }
+
+    /// When each PoP was last heard from.
+    pub(super) fn heard(&self) -> impl Iterator<Item = (&PopName, UnixMs)> {
+        self.pops.iter().map(|(place, pop)| (place, pop.heard_ms))
     }
 
     /// The profile that is listed for a node, looked for in its PoP if that is known.
-    pub(super) fn profile(&self, node: &NodeId, place: Option<&Place>) -> Option<&Profile> {
+    pub(super) fn profile(&self, node: &NodeId, place: Option<&PopName>) -> Option<&Profile> {
         match place {
             Some(place) => self.pops.get(place)?.profile(place, node),
             None => self.pops.iter().find_map(|(place, pop)| pop.profile(place, node)),
@@ -236,7 +263,7 @@ impl RemotePops {
     }
 
     /// What its PoP last said of a node; [`Status::Dead`] since it lists it no more.
-    pub(super) fn standing(&self, node: &NodeId, place: &Place) -> Option<Listed<'_>> {
+    pub(super) fn standing(&self, node: &NodeId, place: &PopName) -> Option<Listed<'_>> {
         let pop = self.pops.get(place)?;
         match pop.gone.get(node) {
             Some((profile, since_ms)) => Some(Listed { profile, status: Status::Dead, heard_ms: *since_ms }),
@@ -247,9 +274,8 @@ impl RemotePops {
     /// Returns the reports of the PoPs that are still heard from.
     pub(super) fn reports(&self, settings: &Settings) -> BTreeMap<PopName, PopReport> {
         let living = self.pops.iter().filter(|(_, pop)| pop.status == Status::Alive);
-        let advertised = living.filter_map(|(place, pop)| Some((place, pop.report(settings)?)));
-        advertised
-            .map(|(place, report)| (PopName::new(&*place.region, &*place.pop), report.clone()))
+        living
+            .filter_map(|(place, pop)| Some((place.clone(), pop.authority(settings)?.report.clone())))
             .collect()
     }
 
@@ -260,7 +286,8 @@ impl RemotePops {
 
     fn forget_gone(&mut self) -> Vec<NodeId> {
         let mut forgotten = Vec::new();
-        for pop in self.pops.values_mut() {
+        for (place, pop) in self.pops.iter_mut().filter(|(_, pop)| !pop.gone.is_empty()) {
+            self.changed.insert(place.clone());
             pop.nodes -= pop.gone.len();
             forgotten.extend(std::mem::take(&mut pop.gone).into_keys());
         }
@@ -303,6 +330,7 @@ impl Pop {
             speakers: BTreeMap::new(),
             advertised: Vec::new(),
             heard_ms: now,
+            relayed_ms: now,
             gone: BTreeMap::new(),
             status: Status::Alive,
             nodes: 0,
@@ -321,17 +349,17 @@ impl Pop {
 
     /// Picks the authoritative report, by the same rule on every node. A late speaker may be dead, and a new one knows
     /// only itself. Among recent speakers, the most nodes wins, then the best health, then the lowest id.
-    fn report(&self, settings: &Settings) -> Option<&PopReport> {
+    fn authority(&self, settings: &Settings) -> Option<&LastSummary> {
         let is_late = |word: &&LastSummary| {
             self.heard_ms.saturating_sub(word.heard_ms) > settings.remote_late_after_ms()
         };
-        let lately = self.speakers.values().filter(|word| !is_late(word)).map(|word| &word.report);
+        let lately = self.speakers.values().filter(|word| !is_late(word));
         // `max_by_key` returns the last of equal elements.
-        lately.rev().max_by_key(|report| (report.nodes, report.fitness))
+        lately.rev().max_by_key(|word| (word.report.nodes, word.report.fitness))
     }
 
     fn on_message(&mut self, from: NodeId, word: LastSummary) {
-        self.heard_ms = word.heard_ms;
+        self.heard_ms = self.heard_ms.max(word.heard_ms);
         self.speakers.insert(from, word);
         while self.speakers.len() > SPEAKERS_MAX {
             let oldest = self.speakers.iter().min_by_key(|(_, word)| word.heard_ms).map(|(node, _)| *node);
@@ -340,7 +368,7 @@ impl Pop {
     }
 
     /// Counts its nodes anew, after their lists have changed: those listed `before` and not now are gone.
-    fn relist(&mut self, place: &Place, before: BTreeMap<NodeId, Profile>, now: UnixMs) {
+    fn relist(&mut self, place: &PopName, before: BTreeMap<NodeId, Profile>, now: UnixMs) {
         if self.speakers.values().any(|word| word.summary.is_some()) {
             self.advertised = Vec::new();
         }
@@ -356,12 +384,15 @@ impl Pop {
         self.expires_ms = expiries.filter(|at| *at > now).min().unwrap_or(UnixMs::MAX);
     }
 
-    fn tick(&mut self, place: &Place, settings: &Settings, now: UnixMs) -> bool {
+    fn tick(&mut self, place: &PopName, settings: &Settings, now: UnixMs) -> bool {
         let status = status_of(now.saturating_sub(self.heard_ms), settings);
         let mut has_changed = std::mem::replace(&mut self.status, status) != status;
         let last_ms = self.heard_ms;
-        let is_heard =
+        let is_recent =
             |word: &LastSummary| last_ms.saturating_sub(word.heard_ms) <= settings.remote_suspect_after_ms();
+        // The nodes would count as dead until a new speaker repeats its roster.
+        let awaits_roster = !self.speakers.values().any(|word| is_recent(word) && word.summary.is_some());
+        let is_heard = |word: &LastSummary| is_recent(word) || (awaits_roster && word.summary.is_some());
         let has_expired = self.expires_ms <= now;
         if has_expired || !self.speakers.values().all(is_heard) {
             let before = self.profiles(place);
@@ -373,7 +404,7 @@ impl Pop {
     }
 
     /// Its nodes, by the best that any of its speakers says of them.
-    fn listed(&self, place: &Place) -> BTreeMap<NodeId, Listed<'_>> {
+    fn listed(&self, place: &PopName) -> BTreeMap<NodeId, Listed<'_>> {
         let mut all: BTreeMap<NodeId, Listed<'_>> = BTreeMap::new();
         for (entry, heard_ms) in self.entries(place) {
             let new = Listed::of(entry, heard_ms);
@@ -382,39 +413,22 @@ impl Pop {
         all
     }
 
-    fn listed_one(&self, place: &Place, node: &NodeId) -> Option<Listed<'_>> {
+    fn listed_one(&self, place: &PopName, node: &NodeId) -> Option<Listed<'_>> {
         let entries = self.entries(place).filter(|(entry, _)| entry.profile.node() == *node);
         entries.map(|(entry, heard_ms)| Listed::of(entry, heard_ms)).reduce(Listed::or)
     }
 
-    fn each_listed(
-        &self,
-        place: &Place,
-        settings: &Settings,
-        now: UnixMs,
-        each: &mut impl FnMut(NodeId, Listed<'_>),
-    ) {
-        for (node, listed) in self.listed(place) {
-            let by_silence = status_of(now.saturating_sub(listed.heard_ms), settings);
-            let status = match listed.profile.ticket.has_expired(now) {
-                true => Status::Dead,
-                false => listed.status.max(by_silence),
-            };
-            each(node, Listed { status, ..listed });
-        }
-    }
-
-    fn profiles(&self, place: &Place) -> BTreeMap<NodeId, Profile> {
+    fn profiles(&self, place: &PopName) -> BTreeMap<NodeId, Profile> {
         self.entries(place).map(|(entry, _)| (entry.profile.node(), entry.profile.clone())).collect()
     }
 
-    fn profile(&self, place: &Place, node: &NodeId) -> Option<&Profile> {
+    fn profile(&self, place: &PopName, node: &NodeId) -> Option<&Profile> {
         let entries = self.entries(place).map(|(entry, _)| &entry.profile);
         entries.filter(|profile| profile.node() == *node).max_by_key(|profile| profile.incarnation)
     }
 
     /// Returns all entries with the time of their message, except those that name another PoP.
-    fn entries(&self, place: &Place) -> impl Iterator<Item = (&RosterEntry, UnixMs)> {
+    fn entries(&self, place: &PopName) -> impl Iterator<Item = (&RosterEntry, UnixMs)> + use<'_> {
         let spoken = self.speakers.values().filter_map(|word| Some((word.summary.as_ref()?, word.heard_ms)));
         let spoken = spoken.flat_map(|(summary, heard_ms)| {
             summary.roster.iter().take(ROSTER_MAX).map(move |entry| (entry, heard_ms))

@@ -24,7 +24,7 @@ impl Members {
     /// Whether neither a node elsewhere nor its PoP was heard of lately.
     pub(super) fn is_late(&self, node: NodeId, now: UnixMs) -> bool {
         let record = self.met.get(&node);
-        let profile = record.map(Record::profile).or_else(|| self.remote_pops.profile(&node, None));
+        let profile = record.map(Record::profile).or_else(|| self.listed_profile(&node));
         let listed = profile.and_then(|profile| self.remote_pops.standing(&node, &profile.place()));
         let heard_ms = record.map(|record| record.heard_ms).max(listed.map(|listed| listed.heard_ms));
         heard_ms.is_some_and(|heard_ms| now.saturating_sub(heard_ms) > self.settings.remote_late_after_ms())

@@ -22,6 +22,8 @@ crate::settings! {
         summary_ms: u64 = internal(|| 2_000),
         /// A copy of `region.fence`.
         fence_ms: u64 = internal(|| 5_000),
+        /// A copy of `mesh.connections_target`. A mesh is large if other PoPs have more nodes.
+        remote_connections: usize = internal(|| 24),
         members_max: usize = internal(|| 20_000),
     }
     then Self::check;

@@ -1,13 +1,15 @@
 //! Builds this node's heartbeats, PoP summaries and rosters.
 
-use super::{Load, Members, NodeState, Own, PopSummary, ROSTER_MAX, RosterEntry, Status};
+use std::sync::Arc;
+
+use super::{Load, Member, Members, NodeState, Own, PopMembers, PopSummary, ROSTER_MAX, RosterEntry, Status};
 use crate::{
     NodeId, UnixMs,
     traffic::{Fitness, PopReport},
 };
 
 /// The nodes of a PoP that speak for it: those with the lowest ids among the living.
-const SPEAKERS: usize = 2;
+pub(super) const SPEAKERS: usize = 2;
 
 /// Every Nth summary includes the roster even if it is unchanged.
 const ROSTER_EVERY: u64 = 10;
@@ -18,8 +20,16 @@ const NODES_PER_INTERVAL: usize = 25;
 pub(super) struct LastSent {
     summaries: u64,
     roster_hash: Option<u64>,
-    /// How fit the PoP was, whether it announced, and whether it was to be drained.
-    standing: Option<(Fitness, bool, bool)>,
+    standing: Option<Standing>,
+    /// The last summary of a speaker before this one, and when it arrived.
+    pub(super) by_first: Option<(Arc<PopSummary>, UnixMs)>,
+}
+
+/// How fit a PoP is, whether it announces, and whether it is to be drained.
+type Standing = (Fitness, bool, bool);
+
+fn standing_of(report: &PopReport) -> Standing {
+    (report.fitness, report.is_announced, report.wants_drain)
 }
 
 impl Members {
@@ -66,7 +76,7 @@ impl Members {
         self.last_sent.summaries += 1;
         let near = self.near.values().filter(|record| record.status == Status::Alive);
         let report = self.own_pop();
-        self.last_sent.standing = Some((report.fitness, report.is_announced, report.wants_drain));
+        self.last_sent.standing = Some(standing_of(&report));
         PopSummary {
             region: self.place.region.clone(),
             pop: self.place.pop.clone(),
@@ -79,10 +89,19 @@ impl Members {
         }
     }
 
+    /// Whether the PoP's first speaker has just said the same, so that a large mesh can be spared this summary.
+    pub fn is_said_already(&self, summary: &PopSummary, now: UnixMs) -> bool {
+        let said = self.last_sent.by_first.as_ref().filter(|_| self.following.has_delegates);
+        said.is_some_and(|(first, at_ms)| {
+            now - at_ms <= self.settings.summary_ms + self.settings.heartbeat_ms
+                && first.roster_hash == summary.roster_hash
+                && standing_of(&first.report) == standing_of(&summary.report)
+        })
+    }
+
     /// Whether the PoP changed in a way that affects other PoPs' decisions, so that a summary is due at once.
     pub fn has_turned(&self) -> bool {
-        let now = self.own_pop();
-        self.last_sent.standing != Some((now.fitness, now.is_announced, now.wants_drain))
+        self.last_sent.standing != Some(standing_of(&self.own_pop()))
     }
 
     /// Builds this PoP's report from the latest heartbeats of its live nodes.
@@ -93,14 +112,18 @@ impl Members {
         PopReport::of(states.map(|state| (&state.health, &state.routes)), &self.failover_pops)
     }
 
-    /// Returns up to `count` non-dead nodes for a greeting: this PoP, then its region, then the rest. Second-hand
-    /// entries are not relayed. A node whose incarnation is behind comes first, even if it is dead, so that it finds its own.
+    /// Returns up to `count` non-dead nodes for a greeting: this PoP, then its region, then the rest. If they are too many, this
+    /// PoP gets half of the room, and the others give their delegates. Second-hand entries are not relayed. A node whose
+    /// incarnation is behind comes first, even if it is dead, so that it finds its own.
     pub fn roster(&self, count: usize, now: UnixMs) -> Vec<RosterEntry> {
-        let mut roster = self.own_roster();
-        roster.retain(|entry| entry.profile.node() != self.me());
-        let mut remote_pops = self.remote_entries(now);
-        remote_pops.sort_by_key(|entry| entry.profile.ticket.claim.region != self.place.region);
-        roster.extend(remote_pops);
+        let is_short = self.count() > count;
+        let mut remote = self.remote_entries(if is_short { SPEAKERS } else { usize::MAX }, count, now);
+        remote.sort_by_key(|entry| entry.profile.ticket.claim.region != self.place.region);
+        let near = self.near.iter().filter(|(_, record)| record.is_first_hand && !record.is_out());
+        let near =
+            near.map(|(_, record)| RosterEntry { profile: record.profile().clone(), status: record.status });
+        let mut roster = Vec::from_iter(near.take(count - remote.len().min(count / 2)));
+        roster.extend(remote);
         let behind = self.near.values().chain(self.met.values()).filter(|record| record.behind_at.is_some());
         for record in behind {
             roster.retain(|entry| entry.profile.node() != record.profile().node());
@@ -111,7 +134,7 @@ impl Members {
     }
 
     /// Returns this PoP's first-hand, non-dead nodes by id. Local path failures do not affect their status.
-    fn own_roster(&self) -> Vec<RosterEntry> {
+    pub(super) fn own_roster(&self) -> Vec<RosterEntry> {
         let near = self.near.iter().filter(|(_, record)| record.is_first_hand && !record.is_out());
         let near = near.map(|(node, record)| (*node, record.profile(), record.status));
         let own = (!self.own.leaving).then(|| (self.me(), &self.own.profile, Status::Alive));
@@ -121,22 +144,22 @@ impl Members {
         all.into_iter().map(|(_, profile, status)| RosterEntry { profile: profile.clone(), status }).collect()
     }
 
-    fn remote_entries(&self, now: UnixMs) -> Vec<RosterEntry> {
-        let mut entries = std::collections::BTreeMap::new();
-        self.remote_pops.each_spoken(&self.settings, now, |node, listed| {
-            // The last summary of a speaker that has left still lists it, and those that left with it.
-            let has_left = self.met.get(&node).is_some_and(|record| {
-                record.status == Status::Left && record.profile().incarnation >= listed.profile.incarnation
-            });
-            if listed.status.is_in_ring() && !has_left {
-                entries.insert(node, RosterEntry { profile: listed.profile.clone(), status: listed.status });
+    /// The first nodes of each other PoP by id, until there are about `count`.
+    fn remote_entries(&self, per_pop: usize, count: usize, now: UnixMs) -> Vec<RosterEntry> {
+        let entry = |(node, member): (&NodeId, &Member)| match self.met.get(node) {
+            Some(record) if record.is_first_hand => {
+                Some(RosterEntry { profile: record.profile().clone(), status: record.status })
             }
-        });
-        for (node, record) in self.met.iter().filter(|(_, record)| record.is_first_hand && !record.is_out()) {
-            let entry = RosterEntry { profile: record.profile().clone(), status: record.status };
-            entries.insert(*node, entry);
-        }
-        entries.into_values().collect()
+            _ => (self.remote_pops.is_spoken_for(&member.profile.place())
+                && !member.profile.ticket.has_expired(now))
+            .then(|| RosterEntry { profile: member.profile.clone(), status: member.status }),
+        };
+        let known = &self.directory.known;
+        let remote = known.pops().filter(|pop| pop.name != self.place);
+        let is_of_region = |pop: &&Arc<PopMembers>| pop.name.region == self.place.region;
+        let pops = remote.clone().filter(is_of_region).chain(remote.filter(|pop| !is_of_region(pop)));
+        let nodes = pops.flat_map(|pop| pop.live.iter().take(per_pop));
+        nodes.filter_map(|node| entry((node, &known[node]))).take(count).collect()
     }
 
     fn next_state(&mut self) -> NodeState {

@@ -34,7 +34,7 @@ pub struct RosterEntry {
 
 impl RosterEntry {
     /// Identifies a roster in the order it is written.
-    pub(super) fn hash_of(roster: &[Self]) -> u64 {
+    pub fn hash_of(roster: &[Self]) -> u64 {
         let mut hasher = blake3::Hasher::new();
         for entry in roster {
             let bytes = crate::codec::encode_bare(entry);

@@ -1,13 +1,10 @@
 //! The mesh as one node sees it.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    sync::Arc,
-};
+use std::{collections::HashSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Health, Load, Profile};
+use super::{Health, Load, MemberMap, Profile};
 use crate::{
     Key, NodeId, UnixMs,
     purge::Versions,
@@ -29,13 +26,13 @@ pub enum Status {
 }
 
 /// A node as this one knows it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Member {
     pub profile: Profile,
     pub status: Status,
     /// Whether requests go elsewhere now: it is not alive, draining, or the path from here to it is bad.
     pub passed_over: bool,
-    /// When it was last heard from, directly or indirectly; 0 if only the roster knows it.
+    /// When it was last heard from; 0 if only the roster knows it. [`MemberMap::heard_ms`] also counts its PoP's reports.
     pub heard_ms: UnixMs,
     /// Unknown for nodes of other PoPs.
     pub load: Load,
@@ -54,7 +51,7 @@ pub struct Member {
 pub struct View {
     pub me: NodeId,
     /// Every node known, this one included, by id. The dead are among them while the roster expects them.
-    pub members: BTreeMap<NodeId, Member>,
+    pub members: MemberMap,
     /// The ring of this PoP.
     pub ring: Arc<Ring>,
     /// The ring before the last change, while new owners may still fill from previous ones.

@@ -11,6 +11,8 @@ use crate::{NodeId, UnixMs, purge::Versions};
 
 /// In a PoP up to this size, every node sends every heartbeat and watches all others.
 const SMALL_POP: usize = 6;
+/// The same limit in a large mesh, whose nodes should cost no more than those of a small one.
+const SMALL_POP_OF_LARGE_MESH: usize = 3;
 /// In a larger one, so many nodes send a heartbeat in each interval.
 const SENDERS: usize = 3;
 /// A node with nothing new waits this many times as long.
@@ -60,7 +62,7 @@ impl Members {
     }
 
     fn is_large(&self) -> bool {
-        self.pace.size > SMALL_POP
+        self.pace.size > if self.following.has_delegates { SMALL_POP_OF_LARGE_MESH } else { SMALL_POP }
     }
 
     /// A busy node publishes one heartbeat in so many intervals.

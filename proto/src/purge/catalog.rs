@@ -10,6 +10,7 @@ mod conflict;
 mod edit;
 mod horizon;
 mod lineage;
+mod ranges;
 mod table;
 mod units;
 
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{conflict::Conflict, lineage::Writer};
+pub use self::{conflict::Conflict, lineage::Writer, ranges::CatalogPart};
 use self::{
     horizon::Horizon,
     table::{Item, SERVICES, Table},
@@ -60,7 +61,7 @@ pub struct Shield {
     pub weight: u16,
 }
 
-/// The shields of a region: the voters of its group.
+/// The voters of a region's group, which are its first shields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shields(pub Vec<Shield>);
 

@@ -96,7 +96,10 @@ pub const INVITE: Kind = local("invite", "an invite", Unit::Whole);
 pub const INVITE_USE: Kind = local("invite-use", "the machines that an invite admitted", Unit::Latest)
     .naming(&[Reference { kind: INVITE.name, field: None }]);
 pub const SIGNER: Kind = local("signer", "a holder of the cluster key", Unit::Latest);
-pub const NODE: Kind = local("node", "a node of the roster", Unit::Latest);
+/// It has room for 15,000 nodes.
+pub const NODE: Kind = Kind { bytes_max: 5 << 20, ..local("node", "a node of the roster", Unit::Latest) };
+/// The key is a region. See [`added_shields`](crate::ring::added_shields).
+pub const SHIELDS: Kind = local("shields", "the shields of a region that do not vote", Unit::Latest);
 pub const REVOKED: Kind = portable("revoked", "a revoked node key", Unit::Latest);
 pub const RETIRED: Kind = local("retired", "a retired region", Unit::Latest);
 /// The key is `PERSON~RANDOM`, so that the revocations of two sides add up.
@@ -151,6 +154,7 @@ pub const ALL: &[Kind] = &[
     INVITE_USE,
     SIGNER,
     NODE,
+    SHIELDS,
     REVOKED,
     RETIRED,
     CARRIED,

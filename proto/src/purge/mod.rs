@@ -13,7 +13,7 @@ mod replica;
 mod table;
 mod versions;
 
-pub use catalog::{Base, Catalog, Conflict, Hlc, ServiceChange, Shield, Shields, Usage, Writer};
+pub use catalog::{Base, Catalog, CatalogPart, Conflict, Hlc, ServiceChange, Shield, Shields, Usage, Writer};
 pub use entry::{Batch, Change, Entry, EntryId, EntryIdError, Mode, Purge, Selector};
 pub use record::Record;
 pub use replica::{Input, Output, Replica, ReplicaSettings};

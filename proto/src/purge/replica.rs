@@ -2,6 +2,7 @@
 //!
 //! A region's leader pushes its log directly to its own PoP, and to a few *relays* in every other PoP. Each relay
 //! forwards to the rest of its PoP, which gives redundant paths. Missed nodes get paced direct retries indefinitely.
+//! A PoP whose nodes all keep up is pushed to, and acknowledges, as a whole: see `whole_pops`.
 //! Every node also compares versions with peers periodically, and at once when it learns that one is ahead.
 //!
 //! Invariants:
@@ -9,7 +10,7 @@
 //! - At most [`ReplicaSettings::pushes_max`] pushes are in flight, and at most half are retries, so unreachable nodes
 //!   never delay others.
 //! - A node's known position only advances, unless the node restarts or the log is re-created.
-//! - The end of a push costs work in proportion to its PoP, and not to the mesh.
+//! - The end of a push costs work in proportion to its PoP at most, and a view in proportion to what has changed.
 //! - Nothing is kept of a node that is not in the view.
 
 mod compare;
@@ -17,17 +18,20 @@ mod due_pops;
 mod push;
 #[cfg(test)]
 mod tests;
+mod view;
+mod whole_pops;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
-use self::{compare::Compared, due_pops::DuePops, push::Push};
+use self::{compare::Compared, due_pops::DuePops, push::Push, whole_pops::Whole};
 use super::{Region, Stamp, Version};
 use crate::{
     NodeId,
-    members::{Member, Status, View},
+    members::{MemberMap, PopMembers, View},
+    traffic::PopName,
 };
 
 /// The most logs for which peers' positions are tracked.
@@ -74,6 +78,8 @@ pub enum Input {
         /// Whether it answered.
         answered: bool,
     },
+    /// An [`Output::PushToPop`] ended, and all its nodes have acknowledged this position. Otherwise it ends like any push.
+    PopReached { to: NodeId, region: Region, pop: Arc<PopMembers>, at: Version },
     /// An [`Output::Compare`] ended.
     Compared {
         with: NodeId,
@@ -100,6 +106,8 @@ pub enum Output {
         /// The nodes it forwards to.
         relay: Vec<NodeId>,
     },
+    /// Like a push that is relayed to all live nodes of this PoP.
+    PushToPop { to: NodeId, region: Region, after: Version, pop: Arc<PopMembers> },
     /// Ask this node for what is missing here, until nothing is. [`Input::Compared`] must come when that ended.
     Compare { with: NodeId },
 }
@@ -113,8 +121,13 @@ pub struct Replica {
     leads: Option<Region>,
     reached: BTreeMap<Region, BTreeMap<NodeId, Version>>,
     peers: BTreeMap<NodeId, Peer>,
-    /// The other nodes of each PoP, the own PoP among them; [`Peer::pop`] is a place in it.
-    pops: Vec<Vec<NodeId>>,
+    /// The members of the last view.
+    members: MemberMap,
+    /// The own PoP is among them. [`Peer::pop`] is a place in it, and an empty place is used again.
+    pops: Vec<Pop>,
+    places: BTreeMap<PopName, usize>,
+    /// The numbers of usable nodes elsewhere, and of usable neighbours.
+    usable: [usize; 2],
     /// Pushes in flight.
     pushes: BTreeMap<(Region, NodeId), Push>,
     /// How many of those are retries.
@@ -132,6 +145,13 @@ pub struct Replica {
     /// Round-robin cursors for neighbours and remote nodes. They begin at this node, so that nodes ask different ones.
     last_asked: [NodeId; 2],
     is_level: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Pop {
+    /// By id, without this node.
+    nodes: Vec<NodeId>,
+    whole: Option<Whole>,
 }
 
 /// Replication state for one peer.
@@ -175,7 +195,10 @@ impl Replica {
             leads: None,
             reached: BTreeMap::new(),
             peers: BTreeMap::new(),
+            members: MemberMap::default(),
             pops: Vec::new(),
+            places: BTreeMap::new(),
+            usable: [0; 2],
             pushes: BTreeMap::new(),
             retries: 0,
             due_pops: DuePops::default(),
@@ -218,6 +241,10 @@ impl Replica {
                 self.pushed(to, region, answered, now_ms);
                 self.push_to_due(now_ms, &mut out);
             }
+            Input::PopReached { to, region, pop, at } => {
+                self.pop_reached(to, region, &pop, at, now_ms);
+                self.push_to_due(now_ms, &mut out);
+            }
             Input::Compared { with, level } => {
                 self.compared(with, level);
                 self.compare(now_ms, &mut out);
@@ -236,9 +263,16 @@ impl Replica {
         out
     }
 
-    /// How far nodes have applied a log, as they said to this node, or as is gossiped of them.
-    pub fn reached(&self, region: &Region) -> Option<&BTreeMap<NodeId, Version>> {
-        self.reached.get(region)
+    /// How far a node has applied a log, as it said to this node or to a relay, or as is gossiped of it.
+    pub fn reached(&self, region: &Region, node: &NodeId) -> Option<Version> {
+        let own = self.reached.get(region).and_then(|nodes| nodes.get(node)).copied();
+        let pop = self.peers.get(node).filter(|peer| peer.is_there).map(|peer| &self.pops[peer.pop]);
+        own.max(pop.and_then(|pop| pop.whole.as_ref()?.position_in(region)))
+    }
+
+    /// The members of the last view.
+    pub fn members(&self) -> &MemberMap {
+        &self.members
     }
 
     /// Whether this node has caught up with a peer since it started or was last isolated (promise P4). False for a node
@@ -248,64 +282,6 @@ impl Replica {
     /// all be equally behind.
     pub fn is_caught_up(&self) -> bool {
         self.is_level
-    }
-
-    fn see(&mut self, view: &View) {
-        let home = view.members.get(&self.me).map(place);
-        let was_elsewhere = self.has_usable(false);
-        let mut places: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-        self.pops.clear();
-        let mut peers = BTreeMap::new();
-        for (id, member) in view.members.iter().filter(|(id, _)| **id != self.me) {
-            let place = place(member);
-            let pop = *places.entry(place).or_insert(self.pops.len());
-            if pop == self.pops.len() {
-                self.pops.push(Vec::new());
-            }
-            self.pops[pop].push(*id);
-            let is_usable = member.status == Status::Alive;
-            let known = self.peers.remove(id);
-            let is_back = known.as_ref().is_some_and(|known| !known.is_usable) && is_usable;
-            let incarnation = member.profile.incarnation;
-            if known.as_ref().is_some_and(|known| known.incarnation < incarnation) {
-                // It was started anew, and its disk may be an old one, or none.
-                for nodes in self.reached.values_mut() {
-                    nodes.remove(id);
-                }
-            }
-            let mut peer = known.unwrap_or_else(Peer::unknown);
-            if is_back || peer.incarnation < incarnation {
-                (peer.wait_until_ms, peer.covered_until_ms, peer.failed) = (0, 0, false);
-            }
-            if is_back && self.returned.len() < compare::RETURNED_MAX && !self.returned.contains(id) {
-                self.returned.push_back(*id);
-            }
-            peer.pop = pop;
-            peer.is_neighbour = home == Some(place);
-            peer.incarnation = peer.incarnation.max(incarnation);
-            peer.is_there = matches!(member.status, Status::Alive | Status::Suspect);
-            peer.is_usable = is_usable;
-            peer.may_relay = is_usable && !member.passed_over;
-            peer.rtt_us = member.rtt_us;
-            peers.insert(*id, peer);
-        }
-        self.peers = peers;
-        self.due_pops.resize(self.pops.len());
-        self.choose_partners();
-        let known = &self.peers;
-        self.ahead.retain(|id| known.contains_key(id));
-        self.returned.retain(|id| known.contains_key(id));
-        self.reached.values_mut().for_each(|nodes| nodes.retain(|id, _| known.contains_key(id)));
-        for (id, member) in &view.members {
-            for (region, at) in member.versions.iter() {
-                self.record_position(*id, region, at);
-            }
-        }
-        self.reached.retain(|_, nodes| !nodes.is_empty());
-        let is_cut_off = !self.peers.values().any(|peer| peer.is_usable);
-        if is_cut_off || (!was_elsewhere && self.has_usable(false)) {
-            self.doubt();
-        }
     }
 
     /// Records a known node's position in a log.
@@ -324,13 +300,9 @@ impl Replica {
         }
     }
 
-    fn reach(&self, region: &Region, node: &NodeId) -> Option<Version> {
-        self.reached.get(region)?.get(node).copied()
-    }
-
     /// Whether some neighbour, or some node elsewhere, may be asked.
     fn has_usable(&self, neighbour: bool) -> bool {
-        self.peers.values().any(|peer| peer.is_usable && peer.is_neighbour == neighbour)
+        self.usable[usize::from(neighbour)] > 0
     }
 }
 
@@ -355,12 +327,6 @@ impl Peer {
             asked: None,
         }
     }
-}
-
-/// The PoP of a node: the same name in two regions is two PoPs.
-fn place(member: &Member) -> (&str, &str) {
-    let claim = &member.profile.ticket.claim;
-    (&claim.region, &claim.pop)
 }
 
 /// Whether position `here` lacks entries that `there` has. Always false for an empty log.

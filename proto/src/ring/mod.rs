@@ -13,11 +13,13 @@
 //!
 //! [`View`]: crate::members::View
 
+mod added;
 mod circle;
 mod hash;
 mod plan;
 mod shields;
 
+pub use added::{ShieldDemand, added_shields, record_of_shields};
 pub use circle::{Ring, Successors, vnodes};
 pub use hash::shard_key;
 pub use plan::{BUSY_REQUESTS, Candidate, Hop, OWNERS_ASKED, Plan, REPLICAS, SHIELDS_ASKED, plan};

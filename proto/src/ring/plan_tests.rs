@@ -52,7 +52,7 @@ fn pop(count: u8, me: NodeId) -> View {
 }
 
 fn pass_over(view: &mut View, id: NodeId) {
-    view.members.get_mut(&id).expect("a member").passed_over = true;
+    view.members.update(&id, |member| member.passed_over = true);
 }
 
 /// Sets the requests in flight of these nodes; the others have none.

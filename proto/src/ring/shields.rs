@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::Ring;
+use super::{Ring, added_shields};
 use crate::{
     Key, NodeId,
-    purge::{Catalog, Region, Version},
+    purge::{Catalog, Region, Version, kinds::SHIELDS},
 };
 
 /// So many former shields are remembered.
@@ -23,7 +23,7 @@ pub struct ShieldRings {
 /// The shields of one region. At one epoch exactly one of them speaks to the origin for an object.
 #[derive(Clone, Debug)]
 pub struct ShieldRing {
-    /// The entry of the region's log that named them.
+    /// The entry of the region's log that named the voters among them.
     pub epoch: Version,
     pub ring: Arc<Ring>,
 }
@@ -32,10 +32,16 @@ impl ShieldRings {
     /// Builds the rings from the catalog, for a node of the region `mine`.
     pub fn of(mine: Region, catalog: &Catalog) -> Self {
         let ring = |(region, epoch, shields): (&Region, Version, &crate::purge::Shields)| {
-            let nodes: Vec<_> = shields.0.iter().map(|shield| (shield.node, shield.weight)).collect();
+            let all = shields.0.iter().copied().chain(added_shields(catalog, region));
+            let nodes = Vec::from_iter(BTreeMap::from_iter(all.map(|shield| (shield.node, shield.weight))));
             (region.clone(), ShieldRing { epoch, ring: Arc::new(Ring::new(&nodes)) })
         };
         Self { mine, rings: catalog.shields().map(ring).collect(), former: Vec::new() }
+    }
+
+    /// Whether two states of a catalog may have different rings.
+    pub fn differ(now: &Catalog, earlier: &Catalog) -> bool {
+        now.shields().ne(earlier.shields()) || !now.changed_records(earlier, SHIELDS.name).is_empty()
     }
 
     /// Builds the rings of a later catalog.
@@ -52,7 +58,8 @@ impl ShieldRings {
         self.former.contains(node)
     }
 
-    fn own_shields(&self) -> impl Iterator<Item = NodeId> {
+    /// The shields of this node's region.
+    pub fn own_shields(&self) -> impl Iterator<Item = NodeId> {
         self.get(&self.mine).into_iter().flat_map(|shields| shields.ring.nodes()).map(|(node, _)| *node)
     }
 

@@ -9,10 +9,10 @@ use serde::{
 
 use super::WireError;
 use crate::{
-    members::{HOT_KEYS_MAX, NodeState, PopSummary},
+    members::{HOT_KEYS_MAX, NodeState},
     purge::Versions,
     ticket::NAME_BYTES_MAX,
-    traffic::{FAILOVER_POPS_MAX, PREFIXES_MAX, PROVIDERS_MAX},
+    traffic::{FAILOVER_POPS_MAX, PREFIXES_MAX, PROVIDERS_MAX, PopReport},
 };
 
 /// Logs that a message may tell of. In a mesh each region has one, and each node that takes purges without a
@@ -66,8 +66,8 @@ pub(super) fn check_state(state: &NodeState) -> Result<(), WireError> {
     check("overrides", pop_decision.overrides.len(), PREFIXES_MAX)
 }
 
-pub(super) fn check_summary(summary: &PopSummary) -> Result<(), WireError> {
-    let failover_pops = &summary.report.failover_pops;
+pub(super) fn check_report(report: &PopReport) -> Result<(), WireError> {
+    let failover_pops = &report.failover_pops;
     check("takers", failover_pops.len(), FAILOVER_POPS_MAX)?;
     let names = failover_pops.iter().flat_map(|taker| {
         [Some(&taker.pop.region), Some(&taker.pop.pop), taker.provider.as_ref()].into_iter().flatten()

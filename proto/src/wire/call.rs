@@ -1,12 +1,15 @@
 //! Small RPCs between nodes.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Found, FullLookups, LOOKUPS_MAX, Lookups, Refusal, WireError, bounded, codec::message, lookup};
 use crate::{
     NodeId, UnixMs,
-    purge::{Batch, Change, EntryId, Purge, Region, ServiceChange, Shields, Version, Versions},
+    members::{Load, MemberMap, NewsRequest, PopNews, ROSTERS_ASKED_MAX},
+    purge::{Batch, CatalogPart, Change, EntryId, Purge, Region, ServiceChange, Shields, Version, Versions},
 };
 
 /// Logs per message.
@@ -17,6 +20,8 @@ const ENTRIES_MAX: usize = 4_096;
 const SHIELDS_MAX: usize = 4_096;
 /// Nodes that one message may name.
 const NODES_MAX: usize = 20_000;
+/// Nodes of one [`Call::Spread`].
+pub const SPREAD_MAX: usize = 64;
 /// Services and records per message.
 const SERVICES_MAX: usize = 200_000;
 /// A call or a reply has room for a full catalog. Earlier releases read 4 MiB and 20,000 services.
@@ -78,6 +83,29 @@ pub enum Call {
     },
     /// Requests the round trips of the receiver's clients after this position. It needs `starling-link/8`.
     RoundTrips(u64),
+    /// Apply these entries, and push them on to all live nodes of your PoP. This and all later calls need `starling-link/9`.
+    PushToPop {
+        batch: Batch,
+        /// The [digest](crate::members::PopMembers::digest) of the nodes that the sender means.
+        digest: u64,
+    },
+    /// Like [`Call::Receipt`], for a reply that counts by PoP.
+    PopReceipt {
+        id: EntryId,
+        wait_ms: u32,
+    },
+    /// Requests the latest reports of other PoPs.
+    News(NewsRequest),
+    /// Requests the ranges of the catalog whose [digests](crate::purge::Catalog::range_digests) are not these.
+    CatalogPart(Vec<u64>),
+    /// Requests the receiver's load.
+    Load,
+    /// Asks the receiver to put an encoded question to these nodes of its PoP, and to wait `timeout_ms` for them.
+    Spread {
+        nodes: Vec<NodeId>,
+        timeout_ms: u32,
+        call: Bytes,
+    },
 }
 
 /// The reply to a [`Call`].
@@ -121,6 +149,15 @@ pub enum Reply {
     Lost,
     /// The answer to [`Call::RoundTrips`], in the encoding of `anycast`.
     RoundTrips(Bytes),
+    /// Every node that a [`Call::PushToPop`] meant has acknowledged it. Otherwise the reply is [`Reply::Reached`].
+    PopReached,
+    PopReceipt(Option<PopReceipt>),
+    News(Vec<PopNews>),
+    /// Like [`Reply::Catalog`].
+    CatalogPart(Versions, CatalogPart),
+    Load(Load),
+    /// The encoded reply of each node, or why there is none.
+    Spread(Vec<(NodeId, Result<Bytes, String>)>),
 }
 
 /// How a node differs from the one that asks it.
@@ -216,7 +253,37 @@ pub struct Receipt {
     pub missing: Vec<NodeId>,
 }
 
+/// A [`Receipt`] that names no node of a PoP that has acknowledged as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PopReceipt {
+    /// The [digest](crate::members::PopMembers::digest) of each such PoP, and its milliseconds after the commit.
+    pub pops: Vec<(u64, u64)>,
+    /// All other nodes.
+    pub nodes: Receipt,
+}
+
+impl PopReceipt {
+    /// Names all nodes. It is `None` if these members are not the ones that a digest means.
+    pub fn expand(self, members: &MemberMap) -> Option<Receipt> {
+        let (Self { pops, mut nodes }, by_digest) = (self, members.pops().map(|pop| (pop.digest, &pop.live)));
+        let by_digest = BTreeMap::from_iter(by_digest);
+        for (digest, after_ms) in pops {
+            nodes.applied.extend(by_digest.get(&digest)?.iter().map(|node| (*node, after_ms)));
+        }
+        Some(nodes)
+    }
+}
+
+impl From<Receipt> for PopReceipt {
+    fn from(nodes: Receipt) -> Self {
+        Self { pops: Vec::new(), nodes }
+    }
+}
+
 message!(Call, BYTES_MAX, |call| match call {
+    Call::PushToPop { batch, .. } => check(std::slice::from_ref(batch)),
+    Call::News(request) => bounded::check("PoPs", request.rosters.len(), ROSTERS_ASKED_MAX),
+    Call::Spread { nodes, .. } => bounded::check("nodes", nodes.len(), SPREAD_MAX),
     Call::Push { batch, relay } => {
         bounded::check("nodes", relay.len(), NODES_MAX)?;
         check(std::slice::from_ref(batch))
@@ -229,12 +296,14 @@ message!(Call, BYTES_MAX, |call| match call {
 });
 message!(Reply, BYTES_MAX, |reply| match reply {
     Reply::Batches(batches) | Reply::Compared(Comparison { batches, .. }) => check(batches),
-    Reply::Catalog(versions, catalog) =>
+    Reply::News(news) => bounded::check("PoPs", news.len(), NODES_MAX)
+        .and_then(|()| news.iter().try_for_each(|pop| bounded::check_report(&pop.report))),
+    Reply::Catalog(versions, catalog) | Reply::CatalogPart(versions, CatalogPart { items: catalog, .. }) =>
         bounded::check_versions(versions).and(bounded::check("services", catalog.len(), SERVICES_MAX)),
     Reply::Found(found) => lookup::check_found(found),
     Reply::Reached(nodes) => bounded::check("nodes", nodes.len(), NODES_MAX),
     Reply::Leases(leases) => bounded::check("leases", leases.len(), BATCHES_MAX),
-    Reply::Receipt(Some(receipt)) =>
+    Reply::Receipt(Some(receipt)) | Reply::PopReceipt(Some(PopReceipt { nodes: receipt, .. })) =>
         bounded::check("nodes", receipt.applied.len() + receipt.missing.len(), NODES_MAX),
     _ => Ok(()),
 });

@@ -22,5 +22,5 @@ message!(Gossip, 256 << 10, |gossip| match gossip {
     Gossip::State(state) => bounded::check_state(state),
     Gossip::Silent(nodes) => bounded::check("nodes", nodes.len(), ROSTER_MAX),
     // Only the message size limits the roster.
-    Gossip::Summary(summary) => bounded::check_summary(summary),
+    Gossip::Summary(summary) => bounded::check_report(&summary.report),
 });

@@ -39,7 +39,9 @@ mod samples;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Call, Committed, Comparison, Lease, NotCommitted, Proposal, Reach, Receipt, Reply};
+pub use call::{
+    Call, Committed, Comparison, Lease, NotCommitted, PopReceipt, Proposal, Reach, Receipt, Reply, SPREAD_MAX,
+};
 pub use codec::{Message, VERSION, WireError, decode, encode};
 pub use facts::{
     Asked, Facts, FullAnswer, FullFetch, KeyedBody, KnownObject, ObjectFacts, Purpose, Routing, Sent,

@@ -65,6 +65,19 @@ fn every_kind_of_message_is_written_as_it_always_was() {
     is_written_as(&Reply::Lost, &[VERSION, 18]);
     is_written_as(&Call::RoundTrips(7), &[VERSION, 19, 7]);
     is_written_as(&Reply::RoundTrips(Bytes::new()), &[VERSION, 19, 0]);
+    let pushed = encode(&Call::PushToPop { batch: batch(), digest: 7 }).unwrap();
+    assert_eq!((pushed[1], pushed.last()), (20, Some(&7)));
+    is_written_as(&Reply::PopReached, &[VERSION, 20]);
+    let by_pop = super::PopReceipt { pops: vec![(7, 9)], ..Default::default() };
+    is_written_as(&Reply::PopReceipt(Some(by_pop)), &[VERSION, 21, 1, 1, 7, 9, 0, 0]);
+    is_written_as(&Call::News(Default::default()), &[VERSION, 22, 0, 0]);
+    is_written_as(&Call::CatalogPart(vec![7]), &[VERSION, 23, 1, 7]);
+    is_written_as(&Reply::CatalogPart(Default::default(), Default::default()), &[VERSION, 23, 0, 0, 0]);
+    is_written_as(&Call::Load, &[VERSION, 24]);
+    is_written_as(
+        &Call::Spread { nodes: vec![], timeout_ms: 9, call: Bytes::new() },
+        &[VERSION, 25, 0, 9, 0],
+    );
     is_written_as(&Call::Counts(Default::default()), &[VERSION, 17, 0]);
     let compared = super::Comparison {
         batches: vec![],

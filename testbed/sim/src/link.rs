@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -24,10 +24,16 @@ use starling_proto::{
 };
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::{network::CONNECT_TIMEOUT, node::Node, process::Process, world::number_at};
+use crate::{
+    network::CONNECT_TIMEOUT,
+    node::Node,
+    process::Process,
+    replay::{self, ONE_WAY},
+    world::number_at,
+};
 
 pub const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -117,6 +123,16 @@ impl Link {
         let (me, network, deadline) = (self.node(), &self.process.world.network, Instant::now() + within);
         let request = wire::encode(call).map_err(violation)?;
         let exchange = async {
+            if let Some(pop) = self.process.world.replayed_at(number_at(to.address)) {
+                network.count_at(me.process.number, 1, &request);
+                if pop.is_lost.load(Relaxed) {
+                    pending::<()>().await;
+                }
+                sleep(2 * ONE_WAY).await;
+                let reply = replay::answer(self.process.world, to.id, call, me.clock.wall_ms());
+                network.count_at(me.process.number, 0, &wire::encode(&reply).map_err(violation)?);
+                return Ok((reply, 2 * ONE_WAY));
+            }
             let peer = self.connect(to.address, Some(to.id), to.carrier).await?;
             let sent = Instant::now();
             network.count(me.process.number, peer.process.number, 1, &request);
@@ -127,7 +143,7 @@ impl Link {
         };
         match timeout_at(deadline, exchange).await.unwrap_or(Err(AskErrorKind::Silent)) {
             Ok((reply, took)) => {
-                if !matches!(call, Call::Catalog | Call::Detour { .. }) {
+                if !matches!(call, Call::Catalog | Call::CatalogPart(_) | Call::Detour { .. }) {
                     self.report(to.id, Ok(took));
                 }
                 Ok(reply)
@@ -232,7 +248,8 @@ impl Caller for Link {
 pub async fn handshake(process: &Process, to: usize, carrier: Carrier) -> Option<&'static Node> {
     let (world, from, deadline) = (process.world, process.number, Instant::now() + CONNECT_TIMEOUT);
     let answered = async {
-        (!world.network.has_firewall(from, to)).then_some(())?;
+        // A replayed node takes calls, but no greeting and no gossip connection.
+        (world.replayed_at(to).is_none() && !world.network.has_firewall(from, to)).then_some(())?;
         world.network.travel(from, to, deadline).await?;
         let peer = world.node(to);
         match peer {

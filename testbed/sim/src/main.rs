@@ -7,11 +7,13 @@ mod disk;
 mod edge;
 mod incidents;
 mod link;
+mod measure;
 mod network;
 mod node;
 mod overlay;
 mod plan;
 mod process;
+mod replay;
 mod run;
 mod settle;
 mod story;
@@ -57,6 +59,12 @@ struct Options {
     /// Print only the verdict, as JSON.
     #[arg(long, requires = "seed")]
     json: bool,
+    /// Instead of the seed's faults, measure idle nodes, purges and the loss of PoPs, with the default limits.
+    #[arg(long, requires = "seed", conflicts_with = "json")]
+    measure: bool,
+    /// Add so many PoPs of `--pop-size` nodes that run no code. Real PoPs but the first then have one node.
+    #[arg(long, value_name = "N", requires_all = ["measure", "pop_size"], value_parser = clap::value_parser!(u16).range(1..=1000))]
+    replayed_pops: Option<u16>,
     /// Run so many seeds from 0, or those of a range such as 500..1000.
     #[arg(long, default_value = "50", value_parser = parse_seeds)]
     seeds: Range<u64>,
@@ -82,6 +90,7 @@ impl Options {
             ("--without", Some(without).filter(|numbers| !numbers.is_empty())),
             ("--bug", self.bug.map(|bug| format!("{bug:?}"))),
             ("--nodes", self.shape.nodes.map(|nodes| nodes.to_string())),
+            ("--regions", self.shape.regions.map(|regions| regions.to_string())),
             ("--pop-size", self.shape.pop_size.map(|nodes| nodes.to_string())),
         ];
         all.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect()
@@ -102,6 +111,12 @@ fn replay(options: &Options, seed: u64) -> bool {
     plan.drop_incidents(&options.without);
     // Tokio would keep the panic of a task to itself.
     std::panic::set_hook(Box::new(|panic| fail(&panic.to_string())));
+    if options.measure {
+        let missed =
+            run::measure(plan.for_measuring(options.shape, options.replayed_pops.map_or(0, usize::from)));
+        missed.iter().for_each(|aim| println!("missed: {aim}"));
+        return missed.is_empty();
+    }
     if options.json {
         let limit = REAL_TIME_MAX * plan.sites.len() as u32;
         std::thread::spawn(move || {

@@ -36,6 +36,8 @@ pub struct Path {
 #[derive(Clone, Copy, Default)]
 pub struct Traffic {
     pub calls: u64,
+    /// The gossip messages that it has received.
+    pub messages: u64,
     pub bytes: u64,
 }
 
@@ -97,11 +99,14 @@ impl Network {
 
     pub fn count(&self, from: usize, to: usize, calls: u64, message: &[u8]) {
         (from, to, message).hash(&mut *self.trace.lock());
-        let mut traffic = self.traffic.lock();
-        for node in [from, to] {
-            traffic[node].calls += calls;
-            traffic[node].bytes += message.len() as u64;
-        }
+        self.count_at(from, calls, message);
+        self.count_at(to, calls, message);
+    }
+
+    pub fn count_at(&self, node: usize, calls: u64, message: &[u8]) {
+        let traffic = &mut self.traffic.lock()[node];
+        traffic.calls += calls;
+        traffic.bytes += message.len() as u64;
     }
 
     /// A hash of all messages so far, in their order.

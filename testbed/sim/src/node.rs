@@ -216,6 +216,7 @@ impl Node {
                 disk_ok,
                 fenced: self.is_fenced(),
             },
+            load: *self.process.world.load.lock(),
             versions: Versions::clone(&self.logs.stamp()),
             routes: RouteStatus { capacity: 100, ..RouteStatus::default() },
             ..Local::default()

@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -33,6 +36,7 @@ type Arrivals = Arc<Mutex<Vec<Option<Instant>>>>;
 /// What other nodes reach of a node's overlay.
 pub struct Port {
     inbox: mpsc::UnboundedSender<(Event, Option<Arrivals>)>,
+    hears_summaries: AtomicBool,
     allowed: Mutex<BTreeSet<NodeId>>,
     connections: Mutex<Vec<Connection>>,
 }
@@ -51,6 +55,11 @@ pub struct Flooding {
 }
 
 impl Port {
+    /// Takes a summary of a replayed PoP, and returns whether it listens to those.
+    pub fn hear(&self, summary: &Message) -> bool {
+        self.hears_summaries.load(Relaxed) && self.inbox.send((Event::Message(summary.clone()), None)).is_ok()
+    }
+
     fn tell(&self, event: Event) {
         // Gossip stops before its process does.
         let _ = self.inbox.send((event, None));
@@ -80,7 +89,12 @@ impl Port {
 impl Flooding {
     pub fn new(process: &'static Process) -> (Self, Arc<Port>) {
         let (sender, inbox) = mpsc::unbounded_channel();
-        let port = Arc::new(Port { inbox: sender, allowed: Mutex::default(), connections: Mutex::default() });
+        let port = Arc::new(Port {
+            inbox: sender,
+            hears_summaries: true.into(),
+            allowed: Mutex::default(),
+            connections: Mutex::default(),
+        });
         (Self { process, port: port.clone(), inbox, unjudged: None }, port)
     }
 
@@ -94,7 +108,8 @@ impl Flooding {
         let is_global = matches!(message.topic, Some(Topic::World | Topic::Departures));
         let (mut has_subscriber, now) = (false, Instant::now());
         for &Connection { peer, .. } in self.port.connections.lock().iter() {
-            if !is_global && peer.process.site().pop != me.process.site().pop {
+            let is_deaf = message.topic == Some(Topic::World) && !peer.port.hears_summaries.load(Relaxed);
+            if is_deaf || (!is_global && peer.process.site().pop != me.process.site().pop) {
                 continue;
             }
             has_subscriber = true;
@@ -172,6 +187,10 @@ impl Overlay for Flooding {
         false
     }
 
+    fn hear_summaries(&mut self, hears: bool) {
+        self.port.hears_summaries.store(hears, Relaxed);
+    }
+
     fn publish(&mut self, topic: Topic, data: Vec<u8>) -> Result<bool, String> {
         let (me, mut arrivals) = (self.node().id, vec![None; self.process.world.machines.len()]);
         arrivals[self.process.number] = Some(Instant::now());
@@ -187,8 +206,9 @@ impl Overlay for Flooding {
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Event> {
         let (event, arrivals) = ready!(self.inbox.poll_recv(context)).expect("the port holds a sender");
-        if let (Event::Message(message), Some(arrivals)) = (&event, arrivals) {
-            self.unjudged = Some((message.clone(), arrivals));
+        if let Event::Message(message) = &event {
+            self.process.world.network.traffic.lock()[self.process.number].messages += 1;
+            self.unjudged = arrivals.map(|arrivals| (message.clone(), arrivals));
         }
         Poll::Ready(event)
     }

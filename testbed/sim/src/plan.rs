@@ -10,7 +10,9 @@ use crate::{
     disk::Condition,
 };
 
-const REGIONS: [&str; 3] = ["ap", "eu", "us"];
+/// A seed draws up to three of them.
+pub const REGIONS: [&str; 13] =
+    ["ap", "eu", "us", "af", "br", "ca", "cn", "in", "jp", "me", "mx", "oc", "uk"];
 /// Sizes with their weights. Small meshes are cheap, and have the least to spare.
 const SIZES: [(usize, u32); 7] = [(2, 36), (3, 40), (4, 12), (5, 5), (6, 3), (7, 2), (8, 2)];
 /// Rounds are added until they last this long, without the time to settle.
@@ -22,7 +24,8 @@ pub struct Plan {
     pub seed: u64,
     pub sites: Vec<Site>,
     pub limits: Limits,
-
+    /// The size of each PoP that runs no code.
+    pub replayed: Vec<usize>,
     pub rounds: Vec<Round>,
 }
 
@@ -118,6 +121,9 @@ pub struct Shape {
     /// The number of nodes in each PoP.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub pop_size: Option<u16>,
+    /// The number of regions, instead of the 1 to 3 that the seed draws.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=13))]
+    pub regions: Option<u8>,
 }
 
 impl Plan {
@@ -132,11 +138,33 @@ impl Plan {
             log_entries_max: one_of(rng, &[4, 50, 200_000]),
             selectors_max: one_of(rng, &[6, 2_000_000, 2_000_000]),
         };
-        let mut plan = Self { seed, sites, limits, rounds: Vec::new() };
+        let mut plan = Self { seed, sites, limits, replayed: Vec::new(), rounds: Vec::new() };
         while plan.rounds.iter().map(|round| round.lasts_ms).sum::<u64>() < ROUNDS_MS {
             plan.rounds.push(plan.draw_round(rng));
         }
         plan
+    }
+
+    /// The same mesh with the default limits, only durable nodes, and no faults.
+    pub fn for_measuring(mut self, shape: Shape, replayed_pops: usize) -> Self {
+        let pop_size = shape.pop_size.map_or(1, usize::from);
+        for (number, site) in self.sites.iter_mut().enumerate() {
+            site.is_durable = true;
+            if let Some(further) = number.checked_sub(pop_size).filter(|_| replayed_pops > 0) {
+                site.region = REGIONS[(further + 1) % REGIONS.len()];
+                site.pop = format!("{}{}", site.region, further + 2);
+                site.name = format!("{}-1", site.pop);
+            }
+        }
+        let limits = Limits {
+            connections_target: 24,
+            voters_max: 5,
+            has_region_expect: false,
+            snapshot_every: 4_000,
+            log_entries_max: 200_000,
+            selectors_max: 2_000_000,
+        };
+        Self { limits, replayed: vec![pop_size; replayed_pops], rounds: Vec::new(), ..self }
     }
 
     pub fn incidents(&self) -> impl Iterator<Item = &Incident> {
@@ -294,7 +322,7 @@ fn draw_sites(rng: &mut ChaCha8Rng, shape: Shape) -> Vec<Site> {
     let drawn = SIZES.choose_weighted(rng, |(_, weight)| *weight).expect("there are weights").0;
     let count = shape.nodes.map_or(drawn, usize::from);
     let pop_size = shape.pop_size.map_or(one_of(rng, &[1, 1, 1, 2, 3, 8]), usize::from);
-    let regions = one_of(rng, &[1, 1, 2, 2, 3]);
+    let regions = shape.regions.map_or(one_of(rng, &[1, 1, 2, 2, 3]), usize::from);
     let site = |node: usize| {
         let region = REGIONS[node / pop_size % regions];
         let pop = format!("{region}{}", node / pop_size / regions + 1);

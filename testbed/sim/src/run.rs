@@ -18,6 +18,7 @@ use crate::{
     chance::{self, Purpose},
     clients,
     incidents::happen,
+    measure,
     network::Traffic,
     plan::{Plan, Round},
     process::Process,
@@ -30,6 +31,8 @@ use crate::{
 const VISIT_EVERY_MS: u64 = 1_500;
 /// The longest command has two commits in another region, and a sync may take 100 ms.
 const USUAL_COMMAND_MS: u64 = 2_000;
+/// A large mesh starts within about this time.
+const START_MS: u64 = 10_000;
 const IDLE_S: u64 = 6;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -49,14 +52,37 @@ pub struct Violation {
 
 /// A process can do this only once.
 pub fn run(plan: Plan, bug: Option<InjectedBug>, tells_story: bool) -> Verdict {
+    in_world(plan, bug, tells_story, async |world| {
+        live(world).await;
+        verdict(world)
+    })
+}
+
+/// Returns the aims that the mesh has missed.
+pub fn measure(plan: Plan) -> Vec<String> {
+    in_world(plan, None, false, async |world| {
+        start_all(world).await;
+        if settle(world).await {
+            measure::measure(world).await
+        } else {
+            verdict(world).violations.into_iter().map(|found| found.what).collect()
+        }
+    })
+}
+
+fn in_world<T: Send + 'static>(
+    plan: Plan,
+    bug: Option<InjectedBug>,
+    tells_story: bool,
+    work: impl AsyncFnOnce(&'static World) -> T + Send + 'static,
+) -> T {
     chance::seed_libraries(plan.seed);
     let simulate = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         Box::leak(Box::new(runtime.expect("a runtime without I/O starts"))).block_on(async {
             let world = World::new(plan, bug);
             story::begin(world.started, tells_story);
-            live(world).await;
-            verdict(world)
+            work(world).await
         })
     };
     std::thread::spawn(simulate).join().expect("a panic ends the process")
@@ -116,14 +142,20 @@ async fn play(world: &'static World, team: &'static Team, number: u64, round: &'
     tasks.wait().await;
 }
 
-/// Starts all nodes that do not run, lets the mesh settle, and asks every node for everything.
-async fn become_whole(world: &'static World, team: &Team) -> bool {
+/// Starts the nodes that do not run, one after another.
+async fn start_all(world: &'static World) {
+    let pause_ms_max = (2 * START_MS / world.machines.len() as u64).min(500);
     for number in 0..world.machines.len() {
         if world.process(number).is_none() {
-            sleep(Duration::from_millis(rand::random_range(0..500))).await;
+            sleep(Duration::from_millis(rand::random_range(0..pause_ms_max))).await;
             Process::start(world, number);
         }
     }
+}
+
+/// Starts all nodes, lets the mesh settle, and asks every node for everything.
+async fn become_whole(world: &'static World, team: &Team) -> bool {
+    start_all(world).await;
     if !settle(world).await {
         return false;
     }
@@ -141,7 +173,9 @@ async fn become_whole(world: &'static World, team: &Team) -> bool {
 async fn rest(world: &World) {
     world.network.traffic.lock().fill(Traffic::default());
     sleep(Duration::from_secs(IDLE_S)).await;
-    for (site, Traffic { calls, bytes }) in world.plan.sites.iter().zip(world.network.traffic.lock().iter()) {
+    for (site, Traffic { calls, bytes, .. }) in
+        world.plan.sites.iter().zip(world.network.traffic.lock().iter())
+    {
         world.observe(
             site,
             Fact::Idle { nodes: world.machines.len() as u64, calls: calls / IDLE_S, bytes: bytes / IDLE_S },

@@ -9,6 +9,7 @@ use std::{
 use libp2p_identity::Keypair;
 use parking_lot::Mutex;
 use starling_base::simulation::{InjectedBug, RareBranch};
+use starling_proto::members::Load;
 use starling_testbed::chaos::history::{Event, Fact, Micros};
 use tokio::time::Instant;
 
@@ -19,6 +20,7 @@ use crate::{
     node::Node,
     plan::{Plan, Site},
     process::Process,
+    replay::ReplayedPop,
     story,
 };
 
@@ -30,8 +32,11 @@ pub struct World {
     pub bug: Option<InjectedBug>,
     pub started: Instant,
     pub machines: Vec<Machine>,
+    pub replayed: Vec<ReplayedPop>,
     pub network: Network,
     pub origin: Origin,
+    /// What every node reports as its load.
+    pub load: Mutex<Load>,
     pub history: Mutex<Vec<Event>>,
     pub reached: Mutex<BTreeSet<RareBranch>>,
     last_us: AtomicU64,
@@ -53,12 +58,17 @@ impl World {
             clock_off_ms: 0.into(),
             process: Mutex::default(),
         };
+        let replayed = |(number, size): (usize, &usize)| {
+            ReplayedPop::new(number, plan.sites.len() + number * size, *size)
+        };
         Box::leak(Box::new(Self {
             bug,
             started: Instant::now(),
             machines: plan.sites.iter().map(machine).collect(),
+            replayed: plan.replayed.iter().enumerate().map(replayed).collect(),
             network: Network::new(&plan.sites),
             origin: Origin::default(),
+            load: Mutex::default(),
             history: Mutex::default(),
             reached: Mutex::default(),
             last_us: 0.into(),
@@ -84,6 +94,11 @@ impl World {
 
     pub fn process(&self, number: usize) -> Option<&'static Process> {
         *self.machines[number].process.lock()
+    }
+
+    /// The replayed PoP that has the address with this number.
+    pub fn replayed_at(&self, number: usize) -> Option<&ReplayedPop> {
+        self.replayed.get(number.checked_sub(self.machines.len())? / self.plan.replayed.first()?)
     }
 
     /// The node on this machine, once it listens.

@@ -44,6 +44,16 @@ fn a_failure_prints_a_shrunk_schedule_that_fails_again() {
     assert!(!has_passed && violation.contains("breaks") && story.contains(violation), "{output}\n{story}");
 }
 
+#[test]
+fn a_pop_follows_its_delegates_and_a_mesh_of_replayed_pops_meets_its_aims() {
+    let (has_passed, output) = simulate("--seed 1 --measure --nodes 4 --pop-size 4 --replayed-pops 12");
+    assert!(output.contains("from 3 shields to 4"), "{output}");
+    assert!(
+        has_passed && output.contains("has 52 acknowledgements") && output.contains("8 nodes are lost"),
+        "{output}"
+    );
+}
+
 /// These use the optimised build.
 mod long {
     fn simulate(arguments: &str) -> (bool, String) {
@@ -67,6 +77,9 @@ mod long {
                 "DialledSilentPop",
                 "LaggingNode",
                 "SlowRegion",
+                "FollowedDelegates",
+                "StoppedFollowing",
+                "PopAcknowledgedAsWhole",
             ] {
                 assert!(output.contains(&format!("reached {branch}")), "{branch} is missing:\n{output}");
             }
@@ -75,7 +88,7 @@ mod long {
 
     #[test]
     fn large_pops_and_many_pops_break_no_rule() {
-        for shape in ["--nodes 40 --pop-size 40", "--nodes 24 --pop-size 2"] {
+        for shape in ["--nodes 40 --pop-size 40", "--nodes 24 --pop-size 2", "--nodes 36 --pop-size 6"] {
             let (has_passed, output) = simulate(&format!("--seeds 4 {shape}"));
             assert!(has_passed, "{output}");
         }

@@ -47,6 +47,7 @@ fn every_file_of_the_repository_loads() {
     names.sort();
     let expected = [
         ("anycast", 5, 3, 1),
+        ("hundred-nodes", 100, 20, 4),
         ("laptop", 3, 1, 1),
         ("thirty-nodes", 30, 9, 3),
         ("three-regions", 9, 4, 3),

@@ -16,6 +16,8 @@ async fn chaos_exercises_every_kind_of_record() {
     let mut names: BTreeSet<&str> = kinds.iter().filter_map(|kind| kind["name"].as_str()).collect();
     // Nodes accept only a provider that answers over trusted HTTPS, and a testbed has none.
     assert!(names.remove("sso"));
+    // Only shields that fill their machines' cores add others, which the simulation provides.
+    assert!(names.remove("shields"));
     assert_eq!(names, BTreeSet::from_iter(ItemKind::exercised_records()), "each kind needs an `ItemKind`");
 }
 

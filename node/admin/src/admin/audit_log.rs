@@ -1,12 +1,14 @@
 //! `/v1/audit`: queries the audit logs of all nodes, and copies entries to other nodes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
-use starling_link::rpc::ask_each;
 use starling_proto::{members::Status, roster::Lagging};
 use starling_state::audit::{AuditEntry, AuditFilter};
 
@@ -54,23 +56,23 @@ pub(super) async fn list(
     let lagging = &Lagging::of(&state.records.catalog());
     // Each reply is merged as it arrives, so the memory does not grow with the number of nodes.
     let found = &parking_lot::Mutex::new(BTreeMap::new());
-    let ask = |id| async move {
-        if id != view.me && view.members[&id].status != Status::Alive {
-            return Some(view.name_of(&id));
-        }
-        let limit = if lagging.contains(&id) { LAGGING_TIMEOUT } else { CALL_TIMEOUT };
-        let Ok(entries) = state.relay(id, filter.clone(), limit).await else {
-            return Some(view.name_of(&id));
-        };
+    let unanswered = &parking_lot::Mutex::new(BTreeSet::from_iter(view.expected().map(|(id, _)| *id)));
+    let merge = |id, reply: Result<Vec<AuditEntry>, _>| {
+        let Ok(entries) = reply else { return };
         let mut found = found.lock();
         found.extend(entries.into_iter().map(|entry| (entry.id.clone(), entry)));
         while found.len() > filter.limit {
             found.pop_first();
         }
-        None
+        unanswered.lock().remove(&id);
     };
-    let ids = view.expected().map(|(id, _)| *id).collect();
-    let mut missing: Vec<_> = ask_each(ids, ask).await.into_iter().flatten().collect();
+    let alive = view.expected().filter(|(id, member)| **id == view.me || member.status == Status::Alive);
+    let (slow, others) = alive.map(|(id, _)| *id).partition(|id| lagging.contains(id));
+    tokio::join!(
+        state.for_each_reply(slow, filter.clone(), LAGGING_TIMEOUT, merge),
+        state.for_each_reply(others, filter.clone(), CALL_TIMEOUT, merge),
+    );
+    let mut missing = Vec::from_iter(unanswered.lock().iter().map(|id| view.name_of(id)));
     missing.sort();
     let entries = std::mem::take(&mut *found.lock()).into_values().rev().collect();
     Ok(Json(AuditReport { entries, missing }))
@@ -83,7 +85,7 @@ impl AdminState {
         loop {
             let entries = self.audit.take_unsent().await;
             let view = (self.view)();
-            let others = view.members.range(view.me..).chain(view.members.range(..view.me));
+            let others = view.members.circle_from(view.me);
             let mut peers: Vec<_> = others
                 .filter(|(id, member)| **id != view.me && member.status == Status::Alive)
                 .map(|(id, _)| *id)

@@ -3,7 +3,7 @@
 //! The node that is asked checks the token, and relays the request over the link, whose peers hold tickets. The messages
 //! are JSON, so that neighbouring releases can add fields.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -11,7 +11,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use starling_analytics::Missing;
 use starling_base::access_log::timestamp;
-use starling_link::rpc::{CallError, Rpc, ask_each};
+use starling_link::rpc::{CallError, Rpc};
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
@@ -55,6 +55,7 @@ pub(super) trait NodeCall: Clone + Serialize + DeserializeOwned + Send + Sync + 
     }
 }
 
+#[derive(Clone)]
 struct Message(String);
 
 impl Rpc for Message {
@@ -83,13 +84,41 @@ impl AdminState {
         if node == (self.view)().me {
             return call.run(self).boxed().await.map_err(|error| CallError::Failed(error.message));
         }
-        match self.nodes.call(node, Message(call.encode()), limit).boxed().await {
-            Ok(json) => {
-                serde_json::from_slice(&json).map_err(|error| CallError::Unreadable(error.to_string()))
+        read::<C>(self.nodes.call(node, Message(call.encode()), limit).boxed().await)
+    }
+
+    /// Puts a question to these nodes, through the delegates of large PoPs, and passes each reply on as it arrives. A node may
+    /// get the question twice.
+    pub(super) async fn for_each_reply<C: NodeCall>(
+        &self,
+        mut nodes: Vec<NodeId>,
+        call: C,
+        limit: Duration,
+        each: impl FnMut(NodeId, Result<C::Reply, CallError>) + Send,
+    ) {
+        let (me, message, each) = ((self.view)().me, Message(call.encode()), parking_lot::Mutex::new(each));
+        let is_asked_too = nodes.extract_if(.., |node| *node == me).count() > 0;
+        let here = async {
+            if is_asked_too {
+                let reply = self.relay(me, call, limit).await;
+                each.lock()(me, reply);
             }
-            Err(CallError::Failed(why)) if why == UNKNOWN_REQUEST => Err(CallError::EarlierRelease),
-            Err(error) => Err(error),
-        }
+        };
+        let elsewhere =
+            self.nodes.for_each_reply(nodes, message, limit, |node, json| each.lock()(node, read::<C>(json)));
+        tokio::join!(here, elsewhere.boxed());
+    }
+
+    /// The same, with all replies at the end.
+    pub(super) async fn relay_to_all<C: NodeCall>(
+        &self,
+        nodes: Vec<NodeId>,
+        call: C,
+        limit: Duration,
+    ) -> BTreeMap<NodeId, Result<C::Reply, CallError>> {
+        let mut replies = BTreeMap::new();
+        self.for_each_reply(nodes, call, limit, |node, reply| drop(replies.insert(node, reply))).await;
+        replies
     }
 
     /// Asks all live nodes. The other members count as missing.
@@ -116,17 +145,16 @@ impl AdminState {
         call: C,
         is_asked: fn(Status) -> bool,
     ) -> Replies<C::Reply> {
-        let call = &call;
-        let ask = |id| async move {
-            let member = &view.members[&id];
-            let reply = if id == view.me || is_asked(member.status) {
-                self.relay(id, call.clone(), CACHE_TIMEOUT).await.map_err(|why| why.to_string())
-            } else {
-                Err(self.absence(&id, member))
-            };
-            (id != view.me, member.profile.ticket.claim.clone(), reply)
-        };
-        let mut all = ask_each(ids, ask).await;
+        let asked = ids.iter().copied().filter(|id| *id == view.me || is_asked(view.members[id].status));
+        let mut replies = self.relay_to_all(asked.collect(), call, CACHE_TIMEOUT).await;
+        let mut all = Vec::from_iter(ids.iter().map(|id| {
+            let member = &view.members[id];
+            (
+                *id != view.me,
+                member.profile.ticket.claim.clone(),
+                self.reply_or_reason(replies.remove(id), id, member),
+            )
+        }));
         all.sort_by(|one, other| (one.0, &one.1.name).cmp(&(other.0, &other.1.name)));
 
         let mut replies = Vec::new();
@@ -140,12 +168,30 @@ impl AdminState {
         (replies, missing)
     }
 
+    /// The reply of a node, or why there is none. `None` means that it was not asked.
+    pub(super) fn reply_or_reason<T>(
+        &self,
+        reply: Option<Result<T, CallError>>,
+        id: &NodeId,
+        member: &Member,
+    ) -> Result<T, String> {
+        reply.ok_or_else(|| self.absence(id, member))?.map_err(|why| why.to_string())
+    }
+
     /// Why a node that is not alive is not asked.
     pub(super) fn absence(&self, id: &NodeId, member: &Member) -> String {
         let silent_ms = self.silent_ms(id, member);
         let since = timestamp(self.clock.wall_ms().saturating_sub(silent_ms));
         let state = if member.status == Status::Left { "it has stopped, and is" } else { "it has been" };
         format!("{state} silent since {} UTC ({} ago)", since[..16].replace('T', " "), span(silent_ms))
+    }
+}
+
+fn read<C: NodeCall>(json: Result<Bytes, CallError>) -> Result<C::Reply, CallError> {
+    match json {
+        Ok(json) => serde_json::from_slice(&json).map_err(|error| CallError::Unreadable(error.to_string())),
+        Err(CallError::Failed(why)) if why == UNKNOWN_REQUEST => Err(CallError::EarlierRelease),
+        Err(error) => Err(error),
     }
 }
 

@@ -65,7 +65,7 @@ pub fn without_rules(view: &View, catalog: &Catalog) -> Vec<NodeId> {
 fn below_level(level: u8, view: &View, catalog: &Catalog) -> Vec<NodeId> {
     let roster = Roster::of(catalog);
     let lacks =
-        |id: &&NodeId| **id != view.me && roster.nodes.get(*id).is_none_or(|node| node.rules_level < level);
+        |id: &&NodeId| **id != view.me && roster.nodes.get(id).is_none_or(|node| node.rules_level < level);
     let is_member = |id: &&NodeId| view.members[*id].status.is_in_ring() || !roster.removed.contains(*id);
     view.expected().map(|(id, _)| id).filter(lacks).filter(is_member).copied().collect()
 }
@@ -88,7 +88,7 @@ mod tests {
         let mut view = View::clone(&(state.view)());
         let other = NodeId::from_bytes([3; 32]);
         view.members.remove(&NodeId::from_bytes([2; 32]));
-        view.members.get_mut(&other).unwrap().status = Status::Alive;
+        view.members.update(&other, |member| member.status = Status::Alive);
         let profile = view.members[&other].profile.clone();
         let view = Arc::new(view);
         state.view = Arc::new(move || Arc::clone(&view));

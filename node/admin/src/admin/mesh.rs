@@ -11,7 +11,11 @@ use starling_proto::{
     ticket::Claim,
 };
 
-use super::{Answer, Api, ApiError, Params, PathStatus, target_url};
+use super::{
+    Answer, Api, ApiError, Params, PathStatus,
+    pages::{NodesQuery, Page},
+    target_url,
+};
 
 /// The number of nodes that are listed for a key, including its owner.
 const REPLICAS: usize = 3;
@@ -31,6 +35,9 @@ pub struct PeersReport {
     /// then the busiest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<PathStatus>,
+    /// The `after` of the next page. It is absent on the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 /// A node as another sees it.
@@ -159,7 +166,7 @@ pub(super) async fn ring(api: Api, Params(query): Params<RingQuery>) -> Answer<J
     Ok(Json(ring_report(&(api.state.view)(), key)))
 }
 
-pub(super) async fn peers(api: Api) -> Json<PeersReport> {
+pub(super) async fn peers(api: Api, Params(query): Params<NodesQuery>) -> Answer<Json<PeersReport>> {
     let view = &*(api.state.view)();
     let mine = claim_of(view, &view.me);
     let is_mine = |claim: &Claim| mine.is_some_and(|mine| mine.shares_pop(claim));
@@ -189,17 +196,22 @@ pub(super) async fn peers(api: Api) -> Json<PeersReport> {
                 .collect(),
         }
     };
-    let mut peers: Vec<PeerStatus> = view.members.iter().map(status).collect();
-    let is_far = |peer: &PeerStatus| {
-        mine.map_or((false, false), |mine| (peer.region != mine.region, peer.pop != mine.pop))
+    let distance = |region: &str, pop: &str| match mine {
+        Some(mine) if mine.region == region => u8::from(mine.pop != pop),
+        _ => 2,
     };
-    peers.sort_by_cached_key(|peer| {
-        (is_far(peer), peer.region.clone(), peer.pop.clone(), peer.node.clone(), peer.id.clone())
-    });
-    let caches = view.members.iter().filter(|(_, member)| !member.is_durable());
-    let caches = caches.map(|(id, _)| id.to_string()).collect();
-    let paths = api.state.paths();
-    Json(PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers, caches, paths })
+    let Page { nodes, next } = query.page(view, |_, _| true, distance)?;
+    let caches =
+        nodes.iter().filter(|(_, member)| !member.is_durable()).map(|(id, _)| id.to_string()).collect();
+    let (peers, paths) = (nodes.into_iter().map(status).collect(), api.state.paths());
+    Ok(Json(PeersReport {
+        node: view.name_of(&view.me),
+        id: view.me.to_string(),
+        peers,
+        caches,
+        paths,
+        next,
+    }))
 }
 
 /// The ring, with the owner and the replicas of `key`.

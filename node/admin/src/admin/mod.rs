@@ -46,6 +46,7 @@ mod openapi;
 mod operations;
 mod origin_faults;
 mod overview;
+mod pages;
 mod people;
 mod plan;
 mod purge;
@@ -118,7 +119,7 @@ pub use reports::{
     certificates::{CertificateSource, CertificateStatus, PendingCertificate, PendingState},
     doctor::{Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding, Severity},
     keys::ServiceKey,
-    purges::{PurgeBody, ReceiptList, ReceiptReport, WarmBody, WarmResult},
+    purges::{PopApplied, PurgeBody, ReceiptList, ReceiptReport, WarmBody, WarmResult},
     routes::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport},
     status::{
         CacheStatus, MemoryStatus, MeshStatus, OriginStatus, PathStatus, ProblemReport, RegionStatus,

@@ -59,6 +59,7 @@ pub(super) async fn metrics(api: Api, headers: HeaderMap) -> Answer {
 pub(super) async fn status(api: Api, permit: Permit) -> Json<StatusReport> {
     let mut report = (api.state.status)();
     let mut problems = (api.state.diagnosis)();
+    report.origins.extend((api.state.origins)());
     report.origins.retain(|origin| permit.covers(&origin.service));
     if permit.services.is_some() {
         // The node's own problems name the hosts and receivers of all services.

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use starling_analytics::RecentPurge;
 use starling_base::access_log::timestamp;
-use starling_link::rpc::ask_each;
 use starling_proto::{
     NodeId,
-    members::{Load, Status, View},
+    members::{Load, Member, PopMembers, Status, View},
+    traffic::Fitness,
 };
 
 use super::{
@@ -19,6 +19,7 @@ use super::{
     Permit, RoutesReport, StatusReport, add_route_aliases,
     announce::{DrainCall, WithAliases},
     calls::NodeCall,
+    pages::{NodesQuery, Page},
 };
 
 /// Time for a call, beyond the work that it asks for.
@@ -31,6 +32,26 @@ const PATHS_MAX: usize = 16;
 #[derive(Serialize, JsonSchema)]
 pub(super) struct MeshNodes {
     nodes: Vec<MeshNode>,
+    /// The `after` of the next page. It is absent on the last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+    /// All PoPs, whatever the page. They are known from gossip, so no node is asked for them.
+    pops: Vec<MeshPop>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct MeshPop {
+    region: String,
+    pop: String,
+    alive: usize,
+    suspect: usize,
+    /// Pure caches that have died or left do not count.
+    dead: usize,
+    left: usize,
+    /// That of its healthiest node. It is null while the PoP's reports do not arrive.
+    health: Option<Fitness>,
+    /// The use of its CPUs, in thousandths of the limit for shedding.
+    cpu_permille: Option<u32>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -65,21 +86,38 @@ pub(super) struct RecentPurges {
     purges: Vec<RecentPurge>,
 }
 
-pub(super) async fn nodes(api: Api) -> Json<MeshNodes> {
-    let view = (api.state.view)();
-    let ids = view.expected().map(|(id, _)| *id).collect();
-    let mut nodes = ask_each(ids, |id| describe(&api.state, &view, id)).await;
-    nodes.sort_by(|a, b| (&a.region, &a.pop, &a.node).cmp(&(&b.region, &b.pop, &b.node)));
-    Json(MeshNodes { nodes })
+pub(super) async fn nodes(api: Api, Params(query): Params<NodesQuery>) -> Answer<Json<MeshNodes>> {
+    let view = &*(api.state.view)();
+    let Page { nodes, next } =
+        query.page(view, |id, member| *id == view.me || member.is_expected(), |_, _| 0)?;
+    let alive = nodes.iter().filter(|(_, member)| member.status == Status::Alive).map(|(id, _)| **id);
+    let mut reports = api.state.relay_to_all(alive.collect(), ReportCall {}, CALL_TIMEOUT).await;
+    let nodes = nodes.into_iter().map(|(id, member)| {
+        describe(view, *id, member, api.state.reply_or_reason(reports.remove(id), id, member))
+    });
+    let pops = view.members.pops().filter_map(|pop| describe_pop(view, pop)).collect();
+    Ok(Json(MeshNodes { nodes: nodes.collect(), next, pops }))
 }
 
-async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
-    let member = &view.members[&id];
+fn describe_pop(view: &View, pop: &PopMembers) -> Option<MeshPop> {
+    let report =
+        if pop.all.contains(&view.me) { Some(&view.pops.own) } else { view.pops.others.get(&pop.name) };
+    let expected = pop.all.iter().map(|id| &view.members[id]).filter(|member| member.is_expected());
+    let count = |status| expected.clone().filter(|member| member.status == status).count();
+    expected.clone().next().map(|_| MeshPop {
+        region: pop.name.region.clone(),
+        pop: pop.name.pop.clone(),
+        alive: count(Status::Alive),
+        suspect: count(Status::Suspect),
+        dead: count(Status::Dead),
+        left: count(Status::Left),
+        health: report.map(|report| report.fitness),
+        cpu_permille: report.map(|report| report.pressure.cpu_permille),
+    })
+}
+
+fn describe(view: &View, id: NodeId, member: &Member, report: Result<AnyReport, String>) -> MeshNode {
     let claim = &member.profile.ticket.claim;
-    let report = match member.status {
-        Status::Alive => state.relay(id, ReportCall {}, CALL_TIMEOUT).await.map_err(|why| why.to_string()),
-        _ => Err(state.absence(&id, member)),
-    };
     MeshNode {
         node: claim.name.clone(),
         id: id.to_string(),
@@ -168,6 +206,7 @@ impl NodeCall for ReportCall {
     async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
         let mut status = (state.status)();
         status.origins.retain(|origin| !origin.healthy || origin.problem.is_some());
+        status.origins.extend((state.failing_origins)());
         status.origins.truncate(ROWS_MAX);
         status.problems.truncate(ROWS_MAX);
         status.diagnosis = (state.diagnosis)().into_iter().take(ROWS_MAX).map(Into::into).collect();

@@ -6,7 +6,6 @@ use axum::{Json, extract::Request};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_edge::{ALL, Explanation, RuleReport};
-use starling_link::rpc::ask_each;
 use starling_proto::members::Status;
 use starling_state::services::{FROM_FILE, definition::as_written};
 
@@ -65,10 +64,11 @@ pub(super) async fn list(
     let state = &api.state;
     let view = (state.view)();
     let alive = view.members.iter().filter(|(id, member)| member.status == Status::Alive || **id == view.me);
-    let ask = |id| async move { (id, state.relay(id, MatchesCall {}, CALL_TIMEOUT).await) };
     let mut matches = HashMap::<_, u64>::new();
     let mut missing = Vec::new();
-    for (id, reply) in ask_each(alive.map(|(id, _)| *id).collect(), ask).await {
+    for (id, reply) in
+        state.relay_to_all(alive.map(|(id, _)| *id).collect(), MatchesCall {}, CALL_TIMEOUT).await
+    {
         let Ok(counts) = reply else {
             missing.push(view.name_of(&id));
             continue;

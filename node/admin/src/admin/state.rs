@@ -39,8 +39,11 @@ pub struct AdminState {
     pub purges: Arc<dyn Purger>,
     pub control: Arc<dyn Control>,
     pub operations: Operations,
-    /// The call is cheap and never blocks. The API adds the diagnosis, the disks, the memory and the paths.
+    /// The call is cheap and never blocks. The API adds the origins, the diagnosis, the disks, the memory and the paths.
     pub status: Getter<StatusReport>,
+    pub origins: Getter<Vec<super::OriginStatus>>,
+    /// Unlike all origins, these cost little among thousands of services.
+    pub failing_origins: Getter<Vec<super::OriginStatus>>,
     pub services: watch::Receiver<Arc<ServiceViews>>,
     pub check: CheckService,
     pub editor: Editor,
@@ -146,7 +149,7 @@ impl AdminState {
     /// The time since the last message of another node, or since this node began to miss it.
     pub(super) fn silent_ms(&self, id: &NodeId, member: &Member) -> u64 {
         let absent_for = || self.roster.as_ref()?.absent_for(id);
-        match member.heard_ms {
+        match (self.view)().members.heard_ms(member) {
             0 => absent_for().map_or(0, |time| time.as_millis() as u64),
             last_ms => self.clock.now_ms().saturating_sub(last_ms),
         }

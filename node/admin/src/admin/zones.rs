@@ -90,9 +90,9 @@ pub(super) async fn enable(
     let change = change.settled(&api).await;
     let mut catalog = api.state.records.watch();
     let listed = seen(&mut catalog, |catalog| {
-        let mut nodes =
-            Roster::of(catalog).nodes.into_values().filter(|node| change.nodes.contains(&node.claim.name));
-        nodes.all(|node| node.public.is_some_and(|public| !public.dns.is_empty()))
+        let roster = Roster::of(catalog);
+        let mut nodes = roster.nodes.values().filter(|node| change.nodes.contains(&node.claim.name));
+        nodes.all(|node| node.public.as_ref().is_some_and(|public| !public.dns.is_empty()))
     });
     // A node that cannot listen is among the departures, and is no name server.
     let _ = tokio::time::timeout(ROSTER_TIMEOUT, listed).await;

@@ -103,7 +103,7 @@ pub struct PeersReport {
 impl From<PeersReport> for admin::PeersReport {
     fn from(released: PeersReport) -> Self {
         let PeersReport { node, id, peers } = released;
-        Self { node, id, peers, caches: Vec::new(), paths: Vec::new() }
+        Self { node, id, peers, caches: Vec::new(), paths: Vec::new(), next: None }
     }
 }
 

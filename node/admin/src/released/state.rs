@@ -168,6 +168,9 @@ impl From<AdminState> for admin::AdminState {
             edge: state.lists.as_ref().map(|lists| lists.edge().clone()),
             nodes: Nodes { view: Arc::clone(&state.view), link },
             status: Arc::new(move || status().into()),
+            // A released status has its origins in it.
+            origins: Arc::new(Vec::new),
+            failing_origins: Arc::new(Vec::new),
             mesh_settings: control.settings(),
             public: getter(&control, |control| control.public()),
             checker: control.checker().cloned(),

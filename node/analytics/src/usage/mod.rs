@@ -25,7 +25,6 @@ use starling_base::{
     metrics::{By, Collector, Scrape, expose},
     problem::Problem,
 };
-use starling_link::rpc;
 use starling_proto::{NodeId, members::Status};
 use tokio::time::sleep;
 
@@ -71,10 +70,10 @@ impl Meter {
         let analytics = &self.analytics;
         let filter = Filter { services, ..Filter::default() };
         let request = &Request::Ledger(month, filter.clone());
-        let ledgers = rpc::ask_each(self.live_nodes(), |node| analytics.ask::<Ledger>(node, request));
+        let ledgers = analytics.ask_all::<Ledger>(self.live_nodes(), request);
         let ((mut ledger, coverage), ledgers) =
             tokio::join!(self.sum_traffic(month, filter.clone()), ledgers);
-        for other in ledgers.iter().flatten() {
+        for other in ledgers.iter().filter_map(|(_, ledger)| ledger.as_ref().ok()) {
             ledger.merge(other);
         }
 

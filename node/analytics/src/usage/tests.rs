@@ -35,7 +35,7 @@ fn a_month_has_its_own_seconds_for_as_long_as_it_is_kept() {
     }
     let bytes_in = |text| {
         let window = Window::of_days(month(text).seconds());
-        let scan = Scan { window, filter: Filter::default(), asked: [].into(), hidden: None };
+        let scan = Scan { window, filter: Filter::default(), asked: [].into(), hidden: None, unasked: None };
         scan.run::<Traffic>(&database, node).unwrap()[&node].1.services.0["shop"].get(column::BYTES)
     };
     assert_eq!(["2028-01", "2028-02", "2028-03"].map(bytes_in), [1, 320, 4_000]);

@@ -89,6 +89,8 @@ impl Deps<'_> {
             examine: Examiner::new(config, Arc::clone(&reporter), core.link(), reload.sources.clone())
                 .into_handle(),
             status: getter(&reporter, |reporter| reporter.report()),
+            origins: getter(&reporter, |reporter| reporter.origins(false)),
+            failing_origins: getter(&reporter, |reporter| reporter.origins(true)),
             diagnosis: getter(&reporter, |reporter| reporter.diagnosis()),
             checker: Some(reporter.checker.clone()),
             disks: getter(&core.store, Store::disks),

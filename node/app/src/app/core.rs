@@ -377,7 +377,11 @@ impl Core {
     pub(super) fn start_followers(&self, view: ReadView) {
         let rank = move || {
             let view = view();
-            view.members.range(..view.me).filter(|(_, member)| member.status.is_in_ring()).count()
+            view.members
+                .iter()
+                .take_while(|(id, _)| **id < view.me)
+                .filter(|(_, member)| member.status.is_in_ring())
+                .count()
         };
         let functions = self.functions.clone().run(Box::new(rank.clone()));
         self.tasks.keep_until("functions", &self.stop, functions);

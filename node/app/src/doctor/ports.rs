@@ -28,7 +28,7 @@ const UDP_TIMEOUT: Duration = Duration::from_millis(600);
 const DATAGRAM_BYTES: usize = 1_200;
 
 pub(super) async fn findings(link: &Link, view: &View) -> Vec<Finding> {
-    let following = view.members.range(view.me..).skip(1).chain(view.members.range(..view.me));
+    let following = view.members.circle_from(view.me).skip(1);
     let peers =
         following.filter(|(_, member)| member.is_expected() && member.status != Status::Left).take(PEERS_MAX);
     join_all(peers.map(|(id, _)| probe(link, view, *id))).await.concat()

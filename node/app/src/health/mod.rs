@@ -50,7 +50,7 @@ pub struct Sample {
     totals: Totals,
     rates: Rates,
     disk_failed: Option<Instant>,
-    /// Finding this out visits every service.
+    /// Finding this out may visit every service.
     origins_ok: bool,
 }
 
@@ -117,7 +117,8 @@ impl NodeStats {
     }
 
     fn origins_ok(&self) -> bool {
-        most_have_origins(self.edge.current_services().iter().map(|service| service.pool.health()))
+        !starling_origin::has_unhealthy_origin()
+            || most_have_origins(self.edge.current_services().iter().map(|service| service.pool.health()))
     }
 }
 

@@ -135,7 +135,7 @@ impl Standing {
     /// Copies of one data directory choose the same members.
     fn contacts(&self) -> BTreeSet<String> {
         let (roster, view, own) = (self.roster(), self.view(), self.ticket().claim);
-        let others = roster.nodes.range(own.node..).chain(roster.nodes.range(..own.node));
+        let others = roster.nodes.circle_from(own.node);
         let mut others: Vec<_> =
             others.map(|(_, node)| node).filter(|node| node.claim.node != own.node).collect();
         others.sort_by_key(|node| (node.has_left, !node.claim.may_shield));

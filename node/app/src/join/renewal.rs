@@ -67,7 +67,10 @@ impl Standing {
         if !live.is_empty() {
             return live;
         }
-        let (mut nodes, known) = (Vec::from_iter(self.roster().nodes), self.parts.invites.known_signers());
+        let (mut nodes, known) = (
+            Vec::from_iter(self.roster().nodes.iter().map(|(id, node)| (*id, node.clone()))),
+            self.parts.invites.known_signers(),
+        );
         nodes.retain(|(id, _)| *id != self.parts.identity.id);
         nodes.sort_by_cached_key(|(id, _)| (!known.contains(&(*id, true)), rand::random::<u32>()));
         nodes.iter().take(ASKED_MAX).map(|(_, node)| node.addresses.mesh.to_string()).collect()

@@ -76,10 +76,10 @@ impl Signer {
         let request =
             serde_json::from_slice(request).ok().context("this release does not know the request")?;
         let record = || {
-            let mut roster = Roster::of(&self.invites.0.catalog());
+            let roster = Roster::of(&self.invites.0.catalog());
             let is_revoked = roster.revoked.contains(&node);
             ensure!(!is_revoked, "the key of this machine is revoked: start with an empty data directory");
-            Ok(roster.nodes.remove(&node))
+            Ok(roster.nodes.get(&node).cloned())
         };
         match request {
             Request::Renew { ticket, permit } => {

@@ -361,7 +361,7 @@ fn shields(
     let following = async move {
         while catalog.changed().await.is_ok() {
             let before = std::mem::replace(&mut known, Arc::clone(&catalog.borrow_and_update()));
-            if before.shields().ne(known.shields()) {
+            if ShieldRings::differ(&known, &before) {
                 let next = sender.borrow().next(&known);
                 sender.send_replace(Arc::new(next));
             }

@@ -32,7 +32,7 @@ pub(super) struct Node<'a> {
 /// The members that the roster describes, and this node, by name.
 pub(super) fn nodes<'a>(view: &'a View, roster: &Roster, own: &Public) -> Vec<Node<'a>> {
     let mut nodes = Vec::new();
-    for (id, member) in &view.members {
+    for (id, member) in view.members.iter() {
         let public = match roster.nodes.get(id) {
             _ if *id == view.me => own.clone(),
             // An earlier release names no public address, and most often has only one.

@@ -20,6 +20,7 @@ use starling_bucket::Buckets;
 use starling_cluster::{purges::Leases, region::GroupStatus, roster::RosterManager};
 use starling_edge::Edge;
 use starling_front as front;
+use starling_origin::OriginHealth;
 use starling_outcomes::cache_result::Outcome::{Hit, Miss, Pass, Revalidated, Stale, Uncacheable};
 use starling_proto::{
     NodeId,
@@ -83,7 +84,7 @@ pub struct MeshReporter {
 impl MeshReporter {
     fn report(&self) -> MeshStatus {
         let view = Arc::clone(&self.view.borrow());
-        let count = |status| view.members.values().filter(|member| member.status == status).count();
+        let count = |status| view.members.count(status);
         MeshStatus {
             id: view.me.to_string(),
             address: view
@@ -157,10 +158,10 @@ impl Reporter {
                 damaged_slices: counters.slices_damaged.get(),
                 purge_selectors: stats.purge_selectors,
             },
-            origins: self.origins(),
             mesh: self.mesh.as_ref().map(MeshReporter::report),
             problems: Problem::lines(self.problems(&stats)),
             group: self.mesh.as_ref().map(|mesh| mesh.group(self.trust.is_caught_up())),
+            added_shields: self.roster.as_ref().map(RosterManager::added_shields).unwrap_or_default(),
             order: self.roster.as_ref().map(RosterManager::order),
             ..StatusReport::default()
         }
@@ -199,11 +200,15 @@ impl Reporter {
         }
     }
 
-    fn origins(&self) -> Vec<OriginStatus> {
+    /// The origins of all services, or only those that fail.
+    pub fn origins(&self, only_failing: bool) -> Vec<OriginStatus> {
         let of_service = |service: &Service| {
-            let name = service.settings.name.clone();
-            service.pool.health().into_iter().map(move |origin| OriginStatus {
-                service: name.clone(),
+            let fails = |origin: &OriginHealth| {
+                !origin.healthy || origin.circuit == "open" || origin.problem.is_some()
+            };
+            let listed = service.pool.health().into_iter().filter(|origin| !only_failing || fails(origin));
+            let status = |origin: OriginHealth| OriginStatus {
+                service: service.settings.name.clone(),
                 url: origin.url.to_string(),
                 healthy: origin.healthy && origin.circuit != "open",
                 reason: match (origin.healthy, origin.circuit) {
@@ -213,7 +218,8 @@ impl Reporter {
                 },
                 problem: origin.problem.map(|problem| problem.to_string()),
                 in_flight: origin.in_flight as u64,
-            })
+            };
+            Vec::from_iter(listed.map(status))
         };
         let mut all: Vec<_> = self
             .edge

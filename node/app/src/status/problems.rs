@@ -198,18 +198,17 @@ fn missing_certificate(service: &ServiceView, certificates: &Certificates) -> Op
 fn shared_name(view: &View) -> Option<Problem> {
     let region = &view.members.get(&view.me)?.profile.ticket.claim.region;
     let mut known: HashMap<&str, &NodeId> = HashMap::new();
-    view.members.iter().find_map(|(id, member)| {
-        let claim = &member.profile.ticket.claim;
-        if !member.status.is_in_ring() || claim.region != *region {
-            return None;
-        }
-        let other = known.insert(&claim.name, id)?;
-        let text = format!("two nodes of this region are called {}: {other} and {id}", claim.name);
-        let remedy = "give one another name";
-        Some(
-            Problem::warning("DuplicateName", &text, remedy)
-                .with_line(format!("{text}; {remedy}"))
-                .about("node", &claim.name),
-        )
-    })
+    view.members.of_region(region).filter(|(_, member)| member.status.is_in_ring()).find_map(
+        |(id, member)| {
+            let claim = &member.profile.ticket.claim;
+            let other = known.insert(&claim.name, id)?;
+            let text = format!("two nodes of this region are called {}: {other} and {id}", claim.name);
+            let remedy = "give one another name";
+            Some(
+                Problem::warning("DuplicateName", &text, remedy)
+                    .with_line(format!("{text}; {remedy}"))
+                    .about("node", &claim.name),
+            )
+        },
+    )
 }

@@ -189,7 +189,7 @@ pub(super) fn line(mesh: &MeshStatus) -> String {
 }
 
 /// The lines of `starling status` about the region's group.
-pub(super) fn group(group: &RegionStatus) -> Vec<String> {
+pub(super) fn group(group: &RegionStatus, added_shields: &[String]) -> Vec<String> {
     let role = match (group.role.as_str(), &group.leader) {
         ("none", None) => "not in the group".to_owned(),
         ("none", Some(leader)) => format!("not in the group, whose leader is {leader}"),
@@ -206,6 +206,9 @@ pub(super) fn group(group: &RegionStatus) -> Vec<String> {
         members.push_str(&format!("; learners {}", named(&group.learners)));
     }
     lines.push(members);
+    lines.extend(
+        (!added_shields.is_empty()).then(|| format!("learners that shield too: {}", named(added_shields))),
+    );
     lines.extend(group.problem.as_ref().map(|problem| format!("problem: {problem}")));
     lines
 }

@@ -1,7 +1,7 @@
 //! Formats receipts and previews.
 
 use serde_json::Value;
-use starling_admin::admin::{NodePreview, PurgeBody, PurgePreview, ReceiptList, ReceiptReport};
+use starling_admin::admin::{NodePreview, PopApplied, PurgeBody, PurgePreview, ReceiptList, ReceiptReport};
 use starling_base::text::{printable, size};
 use starling_cluster::purges::{ForwardState, Forwarded, PurgeReceipt};
 
@@ -10,8 +10,11 @@ use super::{
     table::{Left, Right, table},
 };
 
+/// The receipt of a larger mesh has a row for each PoP.
+const NODE_ROWS_MAX: usize = 40;
+
 /// One purge: every node on a line, those that have not applied it last.
-pub(crate) fn receipt(ReceiptReport { receipt, lagging }: ReceiptReport) -> String {
+pub(crate) fn receipt(ReceiptReport { receipt, lagging, pops }: ReceiptReport) -> String {
     let Some(id) = &receipt.id else {
         return "accepted: the node continues with the purge, which may still fail".to_owned();
     };
@@ -28,7 +31,9 @@ pub(crate) fn receipt(ReceiptReport { receipt, lagging }: ReceiptReport) -> Stri
     let state = |node: &String| if lagging.contains(node) { "lagging" } else { "dead" };
     let dead = receipt.dead.iter().map(|node| [node.clone(), state(node).to_owned()]);
     let rows: Vec<_> = applied.chain(missing).chain(dead).collect();
-    if !rows.is_empty() {
+    if rows.len() > NODE_ROWS_MAX && !pops.is_empty() {
+        text.push_str(&by_pop(&pops));
+    } else if !rows.is_empty() {
         text.push_str(&table([Left("NODE"), Right("APPLIED AFTER")], rows));
     }
     let row = |cdn: &Forwarded| {
@@ -38,6 +43,23 @@ pub(crate) fn receipt(ReceiptReport { receipt, lagging }: ReceiptReport) -> Stri
         text.push_str(&table([Left("CDN"), Left("STATE"), Left("")], receipt.cdns.iter().map(row)));
     }
     text
+}
+
+fn by_pop(pops: &[PopApplied]) -> String {
+    let row = |pop: &PopApplied| {
+        let nodes = pop.applied + pop.missing.len() + pop.dead.len();
+        [
+            format!("{}/{}", pop.region, pop.pop),
+            format!("{} of {nodes}", pop.applied),
+            pop.after_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms")),
+            pop.missing.join(", "),
+            pop.dead.join(", "),
+        ]
+    };
+    table(
+        [Left("POP"), Right("APPLIED"), Right("AFTER"), Left("NOT YET"), Left("DEAD OR LAGGING")],
+        pops.iter().map(row),
+    )
 }
 
 /// What a purge covers: `covers: the URL example.org/a, the tag news`.

@@ -10,6 +10,8 @@ counters! {
 
     /// Open gossip connections.
     gauge starling_gossip_connections { connections }
+    /// 1 while the node hears of other PoPs through the delegates of its own.
+    gauge starling_gossip_following { is_following }
     /// Gossip connections refused because the node was unknown or a limit was reached.
     counter starling_gossip_connections_refused_total { connections_refused }
     /// Distinct gossip messages received (`in`) and published (`out`).
@@ -28,7 +30,7 @@ impl Collector for Gossip {
     fn collect(&self, out: &mut Scrape) {
         let view = self.view.borrow().clone();
         let members = [("alive", Alive), ("suspect", Suspect), ("dead", Dead), ("left", Left)]
-            .map(|(name, status)| (name, view.members.values().filter(|one| one.status == status).count()));
+            .map(|(name, status)| (name, view.members.count(status)));
         let expires_ms = view.members.get(&view.me).map(|me| me.profile.ticket.claim.expires_ms);
         self.counts.expose(out);
         expose! { out;

@@ -40,7 +40,7 @@ use std::{
     collections::BTreeSet,
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -48,9 +48,10 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::identity::Identity;
+use starling_link::Caller;
 use starling_proto::{
     Key, NodeId,
-    members::{Addresses, Health, Load, View},
+    members::{Addresses, Health, Load, NewsRequest, PopNews, View},
     purge::Versions,
     roster::Roster,
     ticket::{Ticket, TicketError},
@@ -65,6 +66,9 @@ pub use self::{settings::Settings, task::Task};
 
 /// The most nodes probed at once on behalf of [`Gossip::seek`].
 const MISSED_MAX: usize = 64;
+/// A larger mesh lets changes of its roster wait for the next tick, and renews its greeting once a second. Else each node that
+/// joins would cost every other a view and a greeting.
+const SMALL_MESH_MAX: usize = 64;
 
 /// The node's own state, sampled at every heartbeat.
 #[derive(Clone, Debug, Default)]
@@ -139,7 +143,11 @@ pub struct Gossip {
     counts: Arc<Counters>,
     listening: SocketAddr,
     requests: Arc<Requests>,
+    questions: mpsc::Sender<Question>,
 }
+
+/// A peer's request for news, and the way back.
+type Question = (NewsRequest, oneshot::Sender<Vec<PopNews>>);
 
 /// What the handles leave for the task's next tick.
 #[derive(Default)]
@@ -152,6 +160,8 @@ struct Requests {
     /// An address to replace the current one.
     advertised: Mutex<Option<std::net::IpAddr>>,
     roster: Mutex<Option<Arc<Roster>>>,
+    /// Carries the requests for news.
+    link: OnceLock<Arc<dyn Caller>>,
     /// Wakes the task for a request that should not wait for its next tick.
     urgent: Notify,
 }
@@ -188,8 +198,13 @@ impl Gossip {
         wires: Channels,
     ) -> Result<(Self, Task), GossipError> {
         let (task, view) = Task::over(overlay, settings, identity, wires)?;
-        let gossip =
-            Self { view, counts: task.counts(), listening: task.listening(), requests: task.requests() };
+        let gossip = Self {
+            view,
+            counts: task.counts(),
+            listening: task.listening(),
+            requests: task.requests(),
+            questions: task.questions(),
+        };
         Ok((gossip, task))
     }
 
@@ -211,8 +226,23 @@ impl Gossip {
 
     /// Sets the nodes that are expected, and those that are revoked.
     pub fn expect(&self, roster: Arc<Roster>) {
+        let is_urgent = roster.nodes.len() <= SMALL_MESH_MAX;
         *self.requests.roster.lock() = Some(roster);
-        self.requests.urgent.notify_one();
+        if is_urgent {
+            self.requests.urgent.notify_one();
+        }
+    }
+
+    /// Lets gossip ask delegates for news. The first link stays.
+    pub(crate) fn call_over(&self, link: Arc<dyn Caller>) {
+        self.requests.link.get_or_init(|| link);
+    }
+
+    /// Answers a peer's request for news. It is `None` once gossip has stopped.
+    pub(crate) async fn news(&self, request: NewsRequest) -> Option<Vec<PopNews>> {
+        let (reply, replied) = oneshot::channel();
+        self.questions.send((request, reply)).await.ok()?;
+        replied.await.ok()
     }
 
     /// Whether any gossip connection is open.

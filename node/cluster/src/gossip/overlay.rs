@@ -64,6 +64,8 @@ pub trait Overlay: Send + Unpin {
     fn connections(&self) -> u64;
     /// Whether a neighbour runs a release that needs every heartbeat.
     fn has_earlier_neighbour(&self) -> bool;
+    /// Subscribes to [`Topic::World`], as at the start, or stops hearing and relaying it.
+    fn hear_summaries(&mut self, hears: bool);
     /// Returns whether any connected node subscribes to the topic.
     fn publish(&mut self, topic: Topic, data: Vec<u8>) -> Result<bool, String>;
     /// Judges the latest [`Event::Message`]. Only an accepted one is passed on.

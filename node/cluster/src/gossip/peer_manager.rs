@@ -140,7 +140,12 @@ impl PeerManager {
     }
 
     pub fn all_connected(&self) -> BTreeSet<NodeId> {
-        let connected = self.peers.iter().filter(|(_, peer)| peer.connected_ms.is_some());
+        self.connected_before(UnixMs::MAX)
+    }
+
+    pub fn connected_before(&self, at_ms: UnixMs) -> BTreeSet<NodeId> {
+        let connected =
+            self.peers.iter().filter(|(_, peer)| peer.connected_ms.is_some_and(|since| since < at_ms));
         connected.map(|(node, _)| *node).collect()
     }
 

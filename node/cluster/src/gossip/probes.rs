@@ -1,9 +1,13 @@
 //! Non-blocking requests from gossip to the link.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use starling_proto::{NodeId, members::Addresses};
+use starling_link::{Caller, Peer, rpc};
+use starling_proto::{
+    NodeId,
+    members::{Addresses, NewsRequest, PopNews},
+};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Probe, VerifiedHello, seeds};
@@ -12,6 +16,8 @@ use super::{Probe, VerifiedHello, seeds};
 const UNDER_WAY_MAX: usize = 128;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The other delegate can still be asked before the news is stale.
+const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why an address is greeted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +45,7 @@ pub(super) enum ProbeResult {
         via: Option<NodeId>,
         took: Option<Duration>,
     },
+    News(Option<Vec<PopNews>>),
     /// No ping was sent, so nothing is known about the target.
     Unsent,
 }
@@ -99,6 +106,14 @@ impl Probes {
             }
         };
         self.begin(Probe::Ping { target, via, addresses, reply }, done.boxed())
+    }
+
+    /// Starts a request for news. A node has one in flight at most.
+    pub fn ask_for_news(&mut self, link: Arc<dyn Caller>, peer: Peer, request: NewsRequest) {
+        let done = async move {
+            ProbeResult::News(rpc::call(&*link, peer, rpc::News { request }, NEWS_TIMEOUT).await.ok())
+        };
+        self.under_way.push(done.boxed());
     }
 
     fn begin(&mut self, probe: Probe, done: BoxFuture<'static, ProbeResult>) -> bool {

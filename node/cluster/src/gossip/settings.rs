@@ -20,7 +20,8 @@ starling_proto::settings! {
         /// The node owns a share of its PoP's objects in proportion to this weight.
         weight as "/node.weight": u16 = number(1..=1000).default(100).flag("weight", "N"),
         members: members::Settings = flatten(),
-        /// The node keeps gossip connections to this many nodes of other PoPs.
+        /// The node keeps gossip connections to this many nodes of other PoPs. If those have more nodes, the mesh is large:
+        /// each PoP's two [delegates](large-meshes.md) share these connections, and its other nodes have none.
         connections_target: usize = number(1..=100_000).default(24),
         /// The node reads this many gossip messages per second from one author.
         messages_per_s_max: u32 = number(1..=1_000_000).default(50),

@@ -154,7 +154,7 @@ fn gossip(
         max_subscriptions_per_request: TOPICS_PER_PEER_MAX,
     };
     let signed = MessageAuthenticity::Signed(keypair.clone());
-    let config = config(settings.members.heartbeat_ms)?;
+    let config = config(settings.members.heartbeat_ms, &topics.world)?;
     let mut gossip = gossipsub::Behaviour::new_with_subscription_filter(signed, config, filter)?;
     gossip.with_peer_score(score(topics), thresholds())?;
     for topic in topics.all() {
@@ -163,7 +163,7 @@ fn gossip(
     Ok(gossip)
 }
 
-fn config(heartbeat_ms: u64) -> Result<gossipsub::Config, String> {
+fn config(heartbeat_ms: u64, world: &IdentTopic) -> Result<gossipsub::Config, String> {
     let heartbeat_ms = heartbeat_ms.clamp(100, 1_000);
     gossipsub::ConfigBuilder::default()
         .validation_mode(ValidationMode::Strict)
@@ -173,6 +173,11 @@ fn config(heartbeat_ms: u64) -> Result<gossipsub::Config, String> {
         // A heartbeat goes directly to every connected neighbour, and again over the topic mesh. The indirect copy
         // distinguishes a lossy path from a dead node.
         .flood_publish(true)
+        // A listener verifies each copy of every PoP's summary, so it gets three or four, and not six to twelve.
+        .mesh_outbound_min_for_topic(1, world.hash())
+        .mesh_n_low_for_topic(2, world.hash())
+        .mesh_n_for_topic(3, world.hash())
+        .mesh_n_high_for_topic(5, world.hash())
         .heartbeat_initial_delay(Duration::from_millis(heartbeat_ms / 2))
         .heartbeat_interval(Duration::from_millis(heartbeat_ms))
         .duplicate_cache_time(Duration::from_secs(60))
@@ -256,7 +261,7 @@ mod tests {
     #[test]
     fn a_control_message_always_fits_the_limit_of_the_first_release() {
         const FIRST_RELEASE_READS: usize = 16 << 10;
-        let config = config(500).expect("it is consistent");
+        let config = config(500, &IdentTopic::new("world")).expect("it is consistent");
         let message = gossipsub::Message {
             source: Some(NodeId::from_bytes([7; 32]).peer_id()),
             data: Vec::new(),

@@ -173,6 +173,15 @@ impl Overlay for SwarmOverlay {
         peers.any(|(_, topics)| topics.contains(&&pop) && !topics.contains(&&watch))
     }
 
+    fn hear_summaries(&mut self, hears: bool) {
+        let gossip = &mut self.swarm.behaviour_mut().gossip;
+        if !hears {
+            gossip.unsubscribe(&self.topics.world);
+        } else if let Err(error) = gossip.subscribe(&self.topics.world) {
+            error!(%error, "this node cannot hear the summaries of other PoPs");
+        }
+    }
+
     fn publish(&mut self, topic: Topic, data: Vec<u8>) -> Result<bool, String> {
         let topic = self.hash(topic);
         match self.swarm.behaviour_mut().gossip.publish(topic, data) {

@@ -11,9 +11,9 @@ use std::{
 use parking_lot::Mutex;
 use starling_proto::{
     NodeId,
-    members::{Status, View},
+    members::{PopMembers, View},
     purge::Version,
-    wire::Receipt,
+    wire::{PopReceipt, Receipt},
 };
 use tokio::{
     sync::watch,
@@ -44,6 +44,9 @@ struct Acks {
     epoch: u64,
     committed: Progress,
     nodes: BTreeMap<NodeId, Progress>,
+    /// The PoPs that have acknowledged as a whole, by their digests. A node is in one at most.
+    pops: BTreeMap<u64, (Arc<PopMembers>, Progress)>,
+    digest_of: BTreeMap<NodeId, u64>,
 }
 
 /// Log positions, and when each was first known to be reached. Both ascend.
@@ -80,15 +83,17 @@ impl AckLog {
         let mut state = self.0.state.lock();
         // Every report must be recorded, so this must not short-circuit.
         let news = nodes.into_iter().fold(false, |news, (node, at)| state.reach(node, at, now_ms) | news);
-        let is_crowded = state.nodes.len() > self.0.view.borrow().members.len();
-        if is_crowded {
-            let view = self.0.view.borrow();
-            state.nodes.retain(|node, _| view.members.contains_key(node));
-        }
+        state.forget_strangers(&self.0.view.borrow());
         drop(state);
         if news {
             self.notify();
         }
+    }
+
+    /// Records a position that all live nodes of a PoP have acknowledged.
+    pub fn pop_reached(&self, pop: &Arc<PopMembers>, at: Version, now_ms: u64) {
+        self.0.state.lock().pop_reached(pop, at, now_ms);
+        self.notify();
     }
 
     /// The local receipt for an entry of this region, or `None` if the log is in another epoch.
@@ -97,33 +102,39 @@ impl AckLog {
         self.0.state.lock().receipt(of, &view)
     }
 
-    /// Like [`receipt`](Self::receipt), but waits until only dead and lagging nodes are missing, or until the deadline.
-    pub async fn when_complete(&self, of: Version, deadline: Instant) -> Option<Receipt> {
-        let mut view = self.0.view.clone();
-        loop {
-            view.borrow_and_update();
-            let receipt = self.receipt(of)?;
-            if receipt.missing.iter().all(|node| self.is_lagging(node)) {
-                return Some(receipt);
-            }
-            let news = async {
-                tokio::select! {
-                    () = self.when_acknowledged(of, &receipt.missing) => true,
-                    changed = view.changed() => changed.is_ok(),
-                }
-            };
-            if timeout_at(deadline, news).await != Ok(true) {
-                return self.receipt(of);
-            }
-        }
+    /// The same by PoP.
+    pub fn pop_receipt(&self, of: Version) -> Option<PopReceipt> {
+        let view = Arc::clone(&self.0.view.borrow());
+        self.0.state.lock().pop_receipt(of, &view)
     }
 
-    /// Waits for one node after another, so that an acknowledgement costs a waiter one look, and not a whole receipt.
-    async fn when_acknowledged(&self, of: Version, nodes: &[NodeId]) {
+    /// Waits until only dead and lagging nodes lack an entry, or until the deadline.
+    pub async fn until_complete(&self, of: Version, deadline: Instant) {
+        let mut views = self.0.view.clone();
+        let complete = async {
+            loop {
+                let view = Arc::clone(&views.borrow_and_update());
+                tokio::select! {
+                    biased;
+                    () = self.until_acknowledged(of, &view) => return,
+                    Ok(()) = views.changed() => {}
+                }
+            }
+        };
+        // The receipt shows whether the time ran out.
+        let _ = timeout_at(deadline, complete).await;
+    }
+
+    /// Waits for one PoP after another, so that an acknowledgement costs a waiter one look, and not a whole receipt.
+    async fn until_acknowledged(&self, of: Version, view: &View) {
         let mut generation = self.0.generation.subscribe();
-        let is_awaited = |node: &NodeId| !self.is_lagging(node) && self.0.state.lock().lacks(node, of);
-        for node in nodes {
-            while is_awaited(node) {
+        let is_awaited = |pop: &PopMembers| {
+            let state = self.0.state.lock();
+            state.pop_applied_ms(pop, of).is_none()
+                && pop.live.iter().any(|node| state.lacks(node, of) && !self.is_lagging(node))
+        };
+        for pop in view.members.pops() {
+            while is_awaited(pop) {
                 generation.changed().await.expect("the log holds the sender");
             }
         }
@@ -156,6 +167,15 @@ impl Acks {
         if !self.enter_epoch(at.epoch) {
             return false;
         }
+        if let Some(digest) = self.digest_of.get(&node).copied() {
+            match at.index.cmp(&self.pops[&digest].1.last()) {
+                std::cmp::Ordering::Less => self.split(digest),
+                // A node's own position may be later than its PoP's, and is then rolled back below.
+                _ if self.nodes.get(&node).is_some_and(|own| own.last() > at.index) => {}
+                std::cmp::Ordering::Equal => return false,
+                std::cmp::Ordering::Greater => {}
+            }
+        }
         let progress = self.nodes.entry(node).or_default();
         match at.index.cmp(&progress.last()) {
             std::cmp::Ordering::Equal => false,
@@ -168,6 +188,48 @@ impl Acks {
                 progress.add(at.index, now_ms);
                 true
             }
+        }
+    }
+
+    fn pop_reached(&mut self, pop: &Arc<PopMembers>, at: Version, now_ms: u64) {
+        if !self.enter_epoch(at.epoch) {
+            return;
+        }
+        if !self.pops.contains_key(&pop.digest) {
+            for node in &pop.live {
+                if let Some(earlier) = self.digest_of.get(node).copied() {
+                    self.split(earlier);
+                }
+                self.digest_of.insert(*node, pop.digest);
+            }
+        }
+        let (_, progress) =
+            self.pops.entry(pop.digest).or_insert_with(|| (Arc::clone(pop), Progress::default()));
+        if at.index > progress.last() {
+            progress.add(at.index, now_ms);
+        }
+    }
+
+    /// Gives the last position of a PoP to each of its nodes.
+    fn split(&mut self, digest: u64) {
+        let Some((pop, Progress(mut steps))) = self.pops.remove(&digest) else { return };
+        let (index, at_ms) = steps.pop_back().unwrap_or_default();
+        for node in &pop.live {
+            self.digest_of.remove(node);
+            let progress = self.nodes.entry(*node).or_default();
+            if index > progress.last() {
+                progress.add(index, at_ms);
+            }
+        }
+    }
+
+    /// Keeps the record within the size of the view.
+    fn forget_strangers(&mut self, view: &View) {
+        if self.digest_of.len() > view.members.len() {
+            Vec::from_iter(self.pops.keys().copied()).into_iter().for_each(|digest| self.split(digest));
+        }
+        if self.nodes.len() > view.members.len() {
+            self.nodes.retain(|node, _| view.members.contains_key(node));
         }
     }
 
@@ -185,24 +247,40 @@ impl Acks {
     }
 
     fn applied_ms(&self, node: &NodeId, of: Version) -> Option<u64> {
-        self.nodes.get(node)?.when(of.index)
+        let with_pop = self.digest_of.get(node).and_then(|digest| self.pops[digest].1.when(of.index));
+        self.nodes.get(node).and_then(|own| own.when(of.index)).into_iter().chain(with_pop).min()
+    }
+
+    /// When exactly these live nodes acknowledged an entry as a whole.
+    fn pop_applied_ms(&self, pop: &PopMembers, of: Version) -> Option<u64> {
+        self.pops.get(&pop.digest)?.1.when(of.index)
     }
 
     fn receipt(&self, of: Version, view: &View) -> Option<Receipt> {
+        self.pop_receipt(of, view)?.expand(&view.members)
+    }
+
+    fn pop_receipt(&self, of: Version, view: &View) -> Option<PopReceipt> {
         if of.epoch != self.epoch {
             return None;
         }
         let committed_ms = self.committed.when(of.index);
-        let mut receipt = Receipt::default();
-        for (node, member) in &view.members {
-            match (self.applied_ms(node, of), member.status) {
-                (Some(when_ms), _) => {
-                    let after_ms =
-                        committed_ms.map_or(0, |committed_ms| when_ms.saturating_sub(committed_ms));
-                    receipt.applied.push((*node, after_ms));
+        let after_ms =
+            |when_ms: u64| committed_ms.map_or(0, |committed_ms| when_ms.saturating_sub(committed_ms));
+        let mut receipt = PopReceipt::default();
+        for pop in view.members.pops() {
+            let whole_ms = self.pop_applied_ms(pop, of);
+            receipt.pops.extend(whole_ms.map(|when_ms| (pop.digest, after_ms(when_ms))));
+            if whole_ms.is_some() && pop.live.len() == pop.all.len() {
+                continue;
+            }
+            for node in &pop.all {
+                match (self.applied_ms(node, of), pop.live.binary_search(node).is_ok()) {
+                    (_, true) if whole_ms.is_some() => {}
+                    (Some(when_ms), _) => receipt.nodes.applied.push((*node, after_ms(when_ms))),
+                    (None, true) => receipt.nodes.missing.push(*node),
+                    (None, false) => {}
                 }
-                (None, Status::Alive | Status::Suspect) => receipt.missing.push(*node),
-                (None, Status::Dead | Status::Left) => {}
             }
         }
         Some(receipt)

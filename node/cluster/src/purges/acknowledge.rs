@@ -7,7 +7,7 @@ use starling_proto::{
     NodeId,
     members::View,
     purge::{EntryId, Region},
-    wire::{Receipt, Reply},
+    wire::{PopReceipt, Receipt, Reply},
 };
 use tokio::{
     sync::{Semaphore, watch},
@@ -42,6 +42,14 @@ pub(super) struct Parts {
     pub status: watch::Receiver<GroupStatus>,
     pub region: Region,
     pub counters: Arc<Counters>,
+}
+
+/// How a receipt travels.
+#[derive(Clone, Copy)]
+enum Form {
+    ByPop,
+    /// It names every node, as earlier releases need it.
+    ByNode,
 }
 
 struct Inner {
@@ -110,32 +118,52 @@ impl AckTracker {
         receipt
     }
 
-    /// Answers [`rpc::Receipt`]. The leader uses its record. Other nodes forward requests from other regions to the
-    /// leader, and refuse those from their own.
+    /// Answers [`rpc::Receipt`].
     #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
+        Reply::Receipt(self.answer_in(from, id, wait_ms, Form::ByNode).await.map(|receipt| receipt.nodes))
+    }
+
+    /// Answers [`rpc::PopReceipt`].
+    pub(crate) async fn answer_by_pop(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
+        Reply::PopReceipt(self.answer_in(from, id, wait_ms, self.best_form()).await)
+    }
+
+    fn best_form(&self) -> Form {
+        if self.0.parts.replicator.0.parts.roster.borrow().has_earlier_release {
+            Form::ByNode
+        } else {
+            Form::ByPop
+        }
+    }
+
+    /// The leader uses its record. Other nodes forward requests from other regions to the leader, and refuse those from their
+    /// own.
+    #[starling_base::boxed]
+    async fn answer_in(&self, from: NodeId, id: EntryId, wait_ms: u32, form: Form) -> Option<PopReceipt> {
         self.0.parts.counters.answered.increment();
         let Parts { ack_log, gossip, view, status, region, .. } = &self.0.parts;
         if id.region != *region {
-            return Reply::Receipt(None);
+            return None;
         }
         let wait = Duration::from_millis(wait_ms.into()).min(WAIT_MAX);
         let (me, leader) = (view.borrow().me, status.borrow().leader);
         if leader == Some(me) {
-            let receipt = ack_log.when_complete(id.version, Instant::now() + wait).await;
+            ack_log.until_complete(id.version, Instant::now() + wait).await;
+            let receipt = match form {
+                Form::ByPop => ack_log.pop_receipt(id.version)?,
+                Form::ByNode => ack_log.receipt(id.version)?.into(),
+            };
             // A receipt stops waiting for a node once the leader declares it dead.
-            gossip.seek(receipt.as_ref().map_or(&[], |receipt| &receipt.missing));
-            return Reply::Receipt(receipt);
+            gossip.seek(&receipt.nodes.missing);
+            return Some(receipt);
         }
         let is_of_region = view
             .borrow()
             .members
             .get(&from)
             .is_some_and(|member| member.profile.ticket.claim.region == region.as_str());
-        match leader.filter(|_| !is_of_region) {
-            Some(leader) => Reply::Receipt(self.ask(leader, &id, wait).await),
-            None => Reply::Receipt(None),
-        }
+        self.ask(leader.filter(|_| !is_of_region)?, &id, wait, form).await
     }
 
     async fn by_leader(&self, id: &EntryId, wait: Duration) -> Option<Receipt> {
@@ -143,7 +171,8 @@ impl AckTracker {
         let (me, leader) = (view.borrow().me, status.borrow().leader);
         let mut receipt = None;
         if id.region == *region && leader == Some(me) {
-            receipt = ack_log.when_complete(id.version, Instant::now() + wait).await;
+            ack_log.until_complete(id.version, Instant::now() + wait).await;
+            receipt = ack_log.receipt(id.version);
         } else {
             let voters = replicator.0.parts.roster.borrow().voters_of(&id.region).to_vec();
             let mut nodes = view.borrow().nearest(|claim| claim.region == id.region.as_str());
@@ -152,7 +181,7 @@ impl AckTracker {
             let count = if id.region == *region { voters.len().max(1) } else { ASKED_MAX };
             let give_up = Instant::now() + wait + 2 * CALL_TIMEOUT;
             for node in nodes.into_iter().take(count) {
-                receipt = self.ask(node, id, wait).await;
+                receipt = self.ask_for_names(node, id, wait).await;
                 if receipt.is_some() || Instant::now() >= give_up {
                     break;
                 }
@@ -167,13 +196,27 @@ impl AckTracker {
         receipt
     }
 
-    async fn ask(&self, node: NodeId, id: &EntryId, wait: Duration) -> Option<Receipt> {
-        let peer = Peer::of(&self.0.parts.view.borrow(), node)?;
-        let request =
-            rpc::Receipt { id: id.clone(), wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX) };
+    async fn ask_for_names(&self, node: NodeId, id: &EntryId, wait: Duration) -> Option<Receipt> {
+        let by_pop = self.ask(node, id, wait, self.best_form()).await?;
+        let view = Arc::clone(&self.0.parts.view.borrow());
+        match by_pop.expand(&view.members) {
+            Some(receipt) => Some(receipt),
+            // The leader sees other nodes in some PoP.
+            None => Some(self.ask(node, id, Duration::ZERO, Form::ByNode).await?.nodes),
+        }
+    }
+
+    async fn ask(&self, node: NodeId, id: &EntryId, wait: Duration, form: Form) -> Option<PopReceipt> {
+        let (link, peer) = (&*self.0.parts.link, Peer::of(&self.0.parts.view.borrow(), node)?);
+        let (id, wait_ms) = (id.clone(), u32::try_from(wait.as_millis()).unwrap_or(u32::MAX));
         let timeout = wait + CALL_TIMEOUT;
         let permit = tokio::time::timeout(timeout, self.0.permits.acquire()).await.ok()?;
-        let reply = rpc::call(&*self.0.parts.link, peer, request, timeout).await;
+        let reply = match form {
+            Form::ByPop => rpc::call(link, peer, rpc::PopReceipt { id, wait_ms }, timeout).await,
+            Form::ByNode => rpc::call(link, peer, rpc::Receipt { id, wait_ms }, timeout)
+                .await
+                .map(|receipt| receipt.map(PopReceipt::from)),
+        };
         drop(permit);
         reply.inspect_err(|error| tracing::debug!(%error, %node, "a receipt request failed")).ok()?
     }

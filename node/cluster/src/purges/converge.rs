@@ -10,10 +10,10 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::simulation::{RareBranch, reach};
-use starling_link::Peer;
+use starling_link::{AskError, AskErrorKind, Peer};
 use starling_proto::{
     NodeId, UnixMs,
-    purge::{Batch, Input, Versions},
+    purge::{Batch, Input, ServiceChange, Versions},
     wire::{Call, Comparison, Refusal, Reply},
 };
 
@@ -21,8 +21,9 @@ use super::replicate::Replicator;
 
 /// A catalog has some megabytes at most.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(30);
-/// Digests also differ while a change is on its way. So many mismatches in a row are taken for a real difference.
-const MISMATCHES_MAX: u32 = 3;
+/// Digests also differ while a change is on its way, so they count only at equal positions. Under a stream of entries those
+/// may never be equal, and so many mismatches in a row are taken for a real difference.
+const MISMATCHES_MAX: u32 = 20;
 /// The number of nodes that are asked whether they have all that this one has.
 const WITNESSES_MAX: usize = 3;
 
@@ -49,7 +50,9 @@ impl Replicator {
             return is_new && parts.store.stamp().is_empty();
         }
         if comparison.digest != self.digest() {
-            let is_real = comparison.has_all || mismatches.fetch_add(1, Relaxed) + 1 >= MISMATCHES_MAX;
+            let is_level =
+                comparison.versions.map_or(comparison.has_all, |there| there == *parts.store.stamp());
+            let is_real = is_level || mismatches.fetch_add(1, Relaxed) + 1 >= MISMATCHES_MAX;
             if !is_real && self.is_caught_up() {
                 return true;
             }
@@ -67,12 +70,7 @@ impl Replicator {
         if digest == self.digest() || *merged == Some((digest, self.digest())) {
             return Some(());
         }
-        let peer = Peer::of(&parts.view.borrow(), with)?;
-        let Ok(Reply::Catalog(versions, encoded)) =
-            parts.link.call(peer, Call::Catalog, CATALOG_TIMEOUT).await
-        else {
-            return None;
-        };
+        let (versions, encoded) = self.catalog_of(with).await?;
         // A record must not arrive before the purge in its entry.
         if !has_passed(&parts.store.stamp(), &versions) {
             self.anti_entropy(with).await;
@@ -94,6 +92,24 @@ impl Replicator {
         Some(())
     }
 
+    /// A peer's whole catalog, with its positions. It sends only the ranges that differ, unless it runs an earlier release.
+    async fn catalog_of(&self, node: NodeId) -> Option<(Versions, Vec<ServiceChange>)> {
+        let parts = &self.0.parts;
+        let (peer, own) = (Peer::of(&parts.view.borrow(), node)?, parts.store.catalog().borrow().clone());
+        let reply = match parts.link.call(peer, Call::CatalogPart(own.range_digests()), CATALOG_TIMEOUT).await
+        {
+            Err(AskError { kind: AskErrorKind::Refused(Refusal::NotServed), .. }) => {
+                parts.link.call(peer, Call::Catalog, CATALOG_TIMEOUT).await
+            }
+            reply => reply,
+        };
+        match reply.ok()? {
+            Reply::CatalogPart(versions, part) => Some((versions, own.completing(part))),
+            Reply::Catalog(versions, encoded) => Some((versions, encoded)),
+            _ => None,
+        }
+    }
+
     /// Completes the answer to [`Call::Compare`].
     pub(super) fn comparison(
         &self,
@@ -112,11 +128,16 @@ impl Replicator {
         Comparison { batches, digest: own_digest, has_all, is_empty, now_ms, versions }
     }
 
-    /// Answers [`Call::Catalog`].
-    pub(super) async fn whole_catalog(&self) -> Reply {
-        match self.0.parts.store.snapshot().await {
-            Ok((stamp, catalog)) => Reply::Catalog(Versions::clone(&stamp), catalog.encoded().collect()),
-            Err(error) => Reply::Refused(Refusal::Failed(error.to_string())),
+    /// Answers [`Call::Catalog`], or with the asker's digests [`Call::CatalogPart`].
+    pub(super) async fn catalog(&self, digests: Option<&[u64]>) -> Reply {
+        match (self.0.parts.store.snapshot().await, digests) {
+            (Ok((stamp, catalog)), None) => {
+                Reply::Catalog(Versions::clone(&stamp), catalog.encoded().collect())
+            }
+            (Ok((stamp, catalog)), Some(theirs)) => {
+                Reply::CatalogPart(Versions::clone(&stamp), catalog.part_unlike(theirs))
+            }
+            (Err(error), _) => Reply::Refused(Refusal::Failed(error.to_string())),
         }
     }
 

@@ -299,8 +299,10 @@ impl Leases {
         if view.members.get(&view.me).is_none_or(Member::is_durable) {
             regions.insert(region.clone());
         }
-        for member in view.members.values().filter(|member| member.is_durable()) {
-            let claimed = &member.profile.ticket.claim.region;
+        let mut claimed =
+            Vec::from_iter(view.members.pops().filter(|pop| pop.durable > 0).map(|pop| &pop.name.region));
+        claimed.dedup();
+        for claimed in claimed {
             if !regions.iter().any(|region| region.as_str() == claimed) {
                 regions.insert(Region::new(claimed));
             }
@@ -311,12 +313,9 @@ impl Leases {
     /// The PoP's live node with the lowest id, or `None` if that is this node.
     fn delegate(&self) -> Option<NodeId> {
         let view = self.0.parts.view.borrow();
-        let me = &view.members.get(&view.me)?.profile.ticket.claim;
-        let first = view.members.iter().find(|(id, member)| {
-            let claim = &member.profile.ticket.claim;
-            let is_near = claim.shares_pop(me);
-            is_near && (**id == view.me || (member.status == Status::Alive && !member.passed_over))
-        });
+        let mut near = view.members.beside(&view.me);
+        let first = near
+            .find(|(id, member)| **id == view.me || (member.status == Status::Alive && !member.passed_over));
         first.map(|(id, _)| *id).filter(|id| *id != view.me)
     }
 }

@@ -56,6 +56,7 @@ use starling_store::{Logs, Store};
 use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub(crate) use self::push::RELAYS_MAX;
 pub use self::{
     acknowledge::AckTracker,
     lease::Leases,

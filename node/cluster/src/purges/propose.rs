@@ -270,12 +270,18 @@ impl Proposer for Replication {
     }
 
     fn others(&self) -> Vec<NodeId> {
+        let mut is_soon = std::collections::BTreeMap::new();
         let view = self.view.borrow().clone();
         let mut nodes = view.nearest_per_region();
         // A cache can only forward the proposal, and a suspect node may use up the time.
         nodes.sort_by_cached_key(|node| {
             let member = &view.members[node];
-            (!self.may_commit_soon(&member.profile.ticket.claim.region), member.status, !member.is_durable())
+            let region = &member.profile.ticket.claim.region;
+            (
+                !*is_soon.entry(region.clone()).or_insert_with(|| self.may_commit_soon(region)),
+                member.status,
+                !member.is_durable(),
+            )
         });
         nodes
     }

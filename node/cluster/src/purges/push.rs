@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use starling_base::simulation::hosted;
-use starling_link::{Peer, rpc};
+use starling_base::simulation::{RareBranch, hosted, reach};
+use starling_link::{AskError, AskErrorKind, Peer, rpc};
 use starling_proto::{
     NodeId,
+    members::PopMembers,
     purge::{Batch, Region, Version},
-    wire::{Reach, Reply},
+    wire::{Call, Reach, Refusal, Reply},
 };
 use tokio::task::JoinSet;
 
@@ -16,7 +17,7 @@ use super::replicate::{CALL_TIMEOUT, ROUNDS_MAX, Replicator};
 /// The timeout of a relayed push. It also delays the reply to the original sender.
 const RELAY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The limit of relay targets per push.
-const RELAYS_MAX: usize = 512;
+pub(crate) const RELAYS_MAX: usize = 512;
 
 impl Replicator {
     /// Pushes all entries after `after` to a node, which forwards them to `relay`. Returns the reported positions, or
@@ -57,6 +58,56 @@ impl Replicator {
         acks
     }
 
+    /// Pushes to all live nodes of a PoP through one of them. Returns the position that all have acknowledged, or else what
+    /// [`push`](Self::push) would.
+    pub(super) async fn push_to_pop(
+        &self,
+        to: NodeId,
+        region: &Region,
+        after: Version,
+        pop: &PopMembers,
+    ) -> Result<Version, Option<Vec<Reach>>> {
+        let parts = &self.0.parts;
+        let has_earlier_release = parts.roster.borrow().has_earlier_release;
+        if !has_earlier_release && let Some(batch) = self.following(region, Some(after)).await {
+            let peer = Peer::of(&parts.view.borrow(), to).ok_or(None)?;
+            let (sent, entries) = (last(&batch), batch.entries.len() as u64);
+            match parts.link.call(peer, Call::PushToPop { batch, digest: pop.digest }, CALL_TIMEOUT).await {
+                Ok(Reply::PopReached) => {
+                    reach(RareBranch::PopAcknowledgedAsWhole);
+                    parts.counters.entries_pushed.add(entries);
+                    return Ok(sent);
+                }
+                Ok(Reply::Reached(reached)) => {
+                    parts.counters.entries_pushed.add(entries);
+                    return Err(Some(reached));
+                }
+                // It runs an earlier release, and has not said so yet.
+                Err(AskError { kind: AskErrorKind::Refused(Refusal::NotServed), .. }) => {}
+                other => {
+                    tracing::debug!(?other, node = %to, %region, "a push failed");
+                    return Err(None);
+                }
+            }
+        }
+        let others = pop.live.iter().copied().filter(|node| *node != to).collect();
+        Err(self.push(to, region, Some(after), others).await)
+    }
+
+    /// Answers [`Call::PushToPop`]. Only the acknowledgement of every node that the sender means counts for the PoP.
+    pub(super) async fn on_push_to_pop(&self, from: NodeId, batch: Batch, digest: u64) -> Reply {
+        let pop = self.0.parts.view.borrow().members.pop_of(&self.0.me).cloned().unwrap_or_default();
+        let sent = last(&batch);
+        let reached = self.on_push(from, batch, pop.live.clone()).await;
+        let has_it = |reach: &&Reach| reach.at.is_some_and(|at| at.reaches(sent));
+        let acknowledged = BTreeSet::from_iter(reached.iter().filter(has_it).map(|reach| &reach.node));
+        if pop.digest == digest && pop.live.iter().all(|node| acknowledged.contains(node)) {
+            Reply::PopReached
+        } else {
+            Reply::Reached(reached)
+        }
+    }
+
     async fn send(&self, to: NodeId, batch: Batch, relay: Vec<NodeId>) -> Option<Vec<Reach>> {
         let peer = Peer::of(&self.0.parts.view.borrow(), to)?;
         let entries = batch.entries.len() as u64;
@@ -74,7 +125,7 @@ impl Replicator {
     }
 
     /// Applies a push and concurrently relays it to the named nodes of this PoP.
-    pub(super) async fn on_push(&self, from: NodeId, batch: Batch, relay: Vec<NodeId>) -> Reply {
+    pub(super) async fn on_push(&self, from: NodeId, batch: Batch, relay: Vec<NodeId>) -> Vec<Reach> {
         let (region, sent) = (batch.region.clone(), last(&batch));
         let relaying = self.relay(from, &batch, relay);
         let ((), mut reached) = tokio::join!(self.apply_pushed(from, batch.clone()), relaying);
@@ -84,7 +135,7 @@ impl Replicator {
             self.report_position(from, &region, Some(sent));
         }
         reached.insert(0, Reach { node: self.0.me, at });
-        Reply::Reached(reached)
+        reached
     }
 
     async fn apply_pushed(&self, from: NodeId, batch: Batch) {
@@ -126,15 +177,15 @@ impl Replicator {
     }
 
     fn neighbours(&self, from: NodeId, relay: Vec<NodeId>) -> Vec<(NodeId, Peer)> {
+        if relay.is_empty() {
+            return Vec::new();
+        }
         let named: BTreeSet<NodeId> = relay.into_iter().collect();
         let view = self.0.parts.view.borrow();
-        let Some(me) = view.members.get(&view.me).map(|member| &member.profile.ticket.claim) else {
-            return Vec::new();
-        };
-        view.reachable()
-            .filter(|(id, member)| {
-                named.contains(id) && **id != from && member.profile.ticket.claim.shares_pop(me)
-            })
+        let is_meant = |id: &NodeId| named.contains(id) && ![from, view.me].contains(id);
+        view.members
+            .beside(&view.me)
+            .filter(|(id, member)| is_meant(id) && member.status.is_in_ring())
             .filter_map(|(id, _)| Some((*id, Peer::of(&view, *id)?)))
             .take(RELAYS_MAX)
             .collect()

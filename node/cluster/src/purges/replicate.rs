@@ -29,8 +29,9 @@ use starling_base::{
 use starling_link::Caller;
 use starling_proto::{
     NodeId,
-    members::{Status, View},
+    members::{PopMembers, Status, View},
     purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
+    ring::{ShieldRings, added_shields},
     roster::Roster,
     wire::{Call, Reach, Refusal, Reply},
 };
@@ -94,6 +95,7 @@ pub(super) struct Inner {
 /// The result of executing a decision.
 enum Outcome {
     Push { to: NodeId, region: Region, reached: Option<Vec<Reach>> },
+    PopReached { to: NodeId, region: Region, pop: Arc<PopMembers>, at: Version },
     Compare { with: NodeId, level: bool },
 }
 
@@ -115,15 +117,19 @@ impl Replicator {
             convergence: Convergence::default(),
         }));
         let catalog = this.0.parts.store.catalog().borrow().clone();
-        this.publish_roster(&catalog);
+        this.publish_roster(Roster::of(&catalog));
         this
     }
 
-    fn publish_roster(&self, catalog: &Catalog) {
-        let (parts, roster) = (&self.0.parts, Arc::new(Roster::of(catalog)));
+    fn publish_shields(&self, catalog: &Catalog) {
+        let voters = self.0.parts.roster.borrow().voters_of(&self.0.own).to_vec();
+        let shields = voters.into_iter().chain(added_shields(catalog, &self.0.own).map(|shield| shield.node));
+        self.0.parts.link.set_shields(shields.filter(|node| *node != self.0.me).collect());
+    }
+
+    fn publish_roster(&self, roster: Roster) {
+        let (parts, roster) = (&self.0.parts, Arc::new(roster));
         parts.link.revoke(roster.revoked.iter().copied().filter(|node| *node != self.0.me).collect());
-        let shields = roster.voters_of(&self.0.own).iter().copied();
-        parts.link.set_shields(shields.filter(|node| *node != self.0.me).collect());
         parts.gossip.expect(Arc::clone(&roster));
         parts.roster.send_replace(roster);
         parts.leases.publish();
@@ -135,6 +141,7 @@ impl Replicator {
         let parts = &self.0.parts;
         let (mut stamps, mut view) = (parts.store.stamps(), parts.view.clone());
         let (mut catalogs, mut catalog) = (parts.store.catalog(), Arc::<Catalog>::default());
+        let mut roster = Roster::default();
         let mut ticks = clock::ticks(TICK);
         let mut under_way: JoinSet<Outcome> = JoinSet::new();
         // These inputs give the initial state.
@@ -150,8 +157,14 @@ impl Replicator {
                 }
             }
             let before = std::mem::replace(&mut catalog, Arc::clone(&catalogs.borrow_and_update()));
-            if !Arc::ptr_eq(&catalog, &before) && Roster::differs(&catalog, &before) {
-                self.publish_roster(&catalog);
+            if !Arc::ptr_eq(&catalog, &before) {
+                if Roster::differs(&catalog, &before) {
+                    roster = roster.next(&catalog, &before);
+                    self.publish_roster(roster.clone());
+                }
+                if ShieldRings::differ(&catalog, &before) {
+                    self.publish_shields(&catalog);
+                }
             }
             parts.trust.set_caught_up(self.is_caught_up());
             tokio::select! {
@@ -167,11 +180,12 @@ impl Replicator {
         }
     }
 
-    /// Answers [`Call::Push`], [`Call::Missing`], [`Call::Compare`] and [`Call::Catalog`].
+    /// Answers pushes, comparisons and requests for the catalog.
     #[starling_base::boxed]
     pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
         match call {
-            Call::Push { batch, relay } => self.on_push(from, batch, relay).await,
+            Call::Push { batch, relay } => Reply::Reached(self.on_push(from, batch, relay).await),
+            Call::PushToPop { batch, digest } => self.on_push_to_pop(from, batch, digest).await,
             Call::Missing(there) => {
                 self.missing(from, there).await.map_or_else(Reply::Refused, Reply::Batches)
             }
@@ -179,7 +193,8 @@ impl Replicator {
                 Ok(batches) => Reply::Compared(self.comparison(from, &there, digest, batches)),
                 Err(refusal) => Reply::Refused(refusal),
             },
-            Call::Catalog => self.whole_catalog().await,
+            Call::Catalog => self.catalog(None).await,
+            Call::CatalogPart(digests) => self.catalog(Some(&digests)).await,
             _ => Reply::Refused(Refusal::NotServed),
         }
     }
@@ -199,7 +214,7 @@ impl Replicator {
 
     /// A node's applied position in a log, from its own reports or from gossip.
     pub fn reached(&self, node: &NodeId, region: &Region) -> Option<Version> {
-        let said = self.0.replica.lock().reached(region).and_then(|nodes| nodes.get(node).copied());
+        let said = self.0.replica.lock().reached(region, node);
         said.or_else(|| self.0.parts.view.borrow().members.get(node)?.versions.get(region))
     }
 
@@ -219,24 +234,25 @@ impl Replicator {
     fn decide(&self, input: Input) -> Vec<Output> {
         let Parts { clock, ack_log, .. } = &self.0.parts;
         let now_ms = clock.up_ms();
-        let news = match &input {
+        let mut replica = self.0.replica.lock();
+        let mut reporters = Vec::new();
+        match &input {
             Input::Applied(stamp) => {
                 if let Some(at) = stamp.get(&self.0.own) {
                     ack_log.applied_here(at, now_ms);
                 }
-                None
             }
-            Input::Told { node, region, .. } if *region == self.0.own => Some(Some(*node)),
-            Input::View(_) => Some(None),
-            _ => None,
-        };
-        let mut replica = self.0.replica.lock();
+            Input::PopReached { region, pop, at, .. } if *region == self.0.own => {
+                ack_log.pop_reached(pop, *at, now_ms)
+            }
+            Input::Told { node, region, .. } if *region == self.0.own => reporters.push(*node),
+            Input::View(view) => reporters = view.members.changed_since(replica.members()),
+            _ => {}
+        }
         let decisions = replica.handle(input, now_ms);
-        if let (Some(of), Some(reached)) = (news, replica.reached(&self.0.own)) {
-            match of {
-                Some(node) => ack_log.reached(reached.get(&node).map(|at| (node, *at)), now_ms),
-                None => ack_log.reached(reached.iter().map(|(node, at)| (*node, *at)), now_ms),
-            }
+        if !reporters.is_empty() {
+            let position = |node| Some((node, replica.reached(&self.0.own, &node)?));
+            ack_log.reached(reporters.into_iter().filter_map(position), now_ms);
         }
         decisions
     }
@@ -246,6 +262,12 @@ impl Replicator {
             Output::Push { to, region, after, relay } => {
                 let reached = self.push(to, &region, after, relay).await;
                 Outcome::Push { to, region, reached }
+            }
+            Output::PushToPop { to, region, after, pop } => {
+                match self.push_to_pop(to, &region, after, &pop).await {
+                    Ok(at) => Outcome::PopReached { to, region, pop, at },
+                    Err(reached) => Outcome::Push { to, region, reached },
+                }
             }
             Output::Compare { with } => {
                 let level = has_bug(InjectedBug::NobodyCompares) || self.converge(with).await;
@@ -265,6 +287,10 @@ impl Replicator {
                 let mut inputs: Vec<Input> = reached.into_iter().flatten().map(report).collect();
                 inputs.push(Input::Pushed { to, region, answered });
                 inputs
+            }
+            Outcome::PopReached { to, region, pop, at } => {
+                counters.pushes.increment();
+                vec![Input::PopReached { to, region, pop, at }]
             }
             Outcome::Compare { with, level } => {
                 let count = if level { &counters.comparisons } else { &counters.comparisons_failed };

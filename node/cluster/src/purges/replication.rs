@@ -27,7 +27,8 @@ pub struct Replication {
     pub leases: Leases,
     /// The replicator and the leases publish here whether the cache may be used.
     pub trust: Trust,
-    pub(super) link: Arc<dyn Caller>,
+    pub(crate) link: Arc<dyn Caller>,
+    pub(crate) gossip: Gossip,
     pub(crate) view: watch::Receiver<Arc<View>>,
     pub roster: watch::Receiver<Arc<Roster>>,
     pub(super) counters: Arc<Counters>,
@@ -75,6 +76,7 @@ impl Replication {
     ) -> Result<Self, OpenError> {
         let Seams { store, link, storage, tuning } = seams;
         store.replicate();
+        gossip.call_over(link.clone());
         let (region, view) = (settings.region.clone(), gossip.view());
         let (trust, counters) = (Trust::default(), Arc::<Counters>::default());
         let (roster_sender, roster) = watch::channel(Arc::default());
@@ -121,7 +123,18 @@ impl Replication {
             region,
             counters: Arc::clone(&counters),
         });
-        Ok(Self { group, replicator, acks, leases, trust, link, view, roster, counters })
+        Ok(Self {
+            group,
+            replicator,
+            acks,
+            leases,
+            trust,
+            link,
+            gossip: gossip.clone(),
+            view,
+            roster,
+            counters,
+        })
     }
 
     pub(crate) fn logs(&self) -> &Logs {

@@ -197,13 +197,12 @@ impl Member {
     }
 
     /// The region's nodes that are eligible for the group, with their states.
-    pub fn region(&self) -> Vec<(NodeId, Node)> {
-        let view = self.view.borrow();
-        let may = view.members.iter().filter(|(_, node)| {
-            let claim = &node.profile.ticket.claim;
-            claim.may_shield && claim.region == self.settings.region.as_str()
-        });
-        may.map(|(id, node)| (*id, node.clone())).collect()
+    pub fn region(&self) -> Vec<(NodeId, Arc<Node>)> {
+        let members = &self.view.borrow().members;
+        let may = members.of_region(self.settings.region.as_str()).filter(|(_, node)| node.is_durable());
+        let mut all = Vec::from_iter(may.filter_map(|(id, _)| Some((*id, Arc::clone(members.shared(id)?)))));
+        all.sort_unstable_by_key(|(id, _)| *id);
+        all
     }
 
     pub fn is_durable(&self) -> bool {
@@ -216,7 +215,7 @@ impl Member {
     }
 
     /// The live ones among them, including this node.
-    pub fn live(&self) -> Vec<(NodeId, Node)> {
+    pub fn live(&self) -> Vec<(NodeId, Arc<Node>)> {
         let mut region = self.region();
         region.retain(|(id, node)| *id == self.settings.me || node.status == Status::Alive);
         region

@@ -5,8 +5,9 @@ use std::{path::PathBuf, time::Duration};
 use starling_proto::{NodeId, purge::Region, settings::Section};
 
 starling_proto::settings! {
-    /// The Raft group of a region keeps the log of purges and service changes. Its voters are the region's shields,
-    /// which alone ask origins. These keys must be the same on all nodes of a region, and `fence` in the whole mesh.
+    /// The Raft group of a region keeps the log of purges and service changes. Its voters, and under load some learners,
+    /// are the region's shields, which alone ask origins. These keys must be the same on all nodes of a region,
+    /// and `fence` in the whole mesh.
     #[derive(Clone, Debug)]
     pub struct Settings {
         /// A new region forms its Raft group when this many of its nodes see each other.

@@ -62,7 +62,7 @@ pub(super) fn end(metrics: &Metrics) -> Option<Version> {
     Some(Version { epoch, index: metrics.last_log_index.map_or(0, |last| last + 1) })
 }
 
-/// The shields are the voters. A joint membership gives its target voters.
+/// The log names the voters as shields. A joint membership gives its target voters.
 pub(super) fn shields(membership: &Membership) -> Shields {
     let voters = membership.get_joint_config().last();
     let shield = |node: &NodeId| {

@@ -87,8 +87,8 @@ impl RosterManager {
         let (Some(head), Some(me)) = (head, view.members.get(&view.me)) else { return Vec::new() };
         for (node, member) in view.reachable() {
             let (goal, ticks) = before.get(node).copied().unwrap_or((head, 0));
-            let is_heard = me.heard_ms.saturating_sub(member.heard_ms) < HEARD_MS;
             if replication.replicator.reached(node, region) < Some(goal) {
+                let is_heard = me.heard_ms.saturating_sub(view.members.heard_ms(member)) < HEARD_MS;
                 awaited.insert(*node, (goal, ticks + u64::from(is_heard)));
             }
         }

@@ -78,7 +78,9 @@ impl RosterManager {
         if replication.group.status().borrow().leader != Some(view.me) {
             return Ok(());
         }
-        for (id, node) in roster.nodes.iter().filter(|(id, node)| earlier.nodes.get(id) == Some(node)) {
+        let is_present = |id: &NodeId| view.members.get(id).is_some_and(|member| member.status.is_in_ring());
+        let doubtful = roster.nodes.iter().filter(|(id, node)| node.has_left || !is_present(id));
+        for (id, node) in doubtful.filter(|(id, node)| earlier.nodes.get(id) == Some(node)) {
             let updated = self.updated(&view, &roster, node);
             let region = &node.claim.region;
             if updated.as_ref() != Some(node)

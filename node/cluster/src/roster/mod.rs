@@ -7,6 +7,7 @@
 //! | `lag` | records the live nodes that do not keep up |
 //! | `order` | the region that orders changes, and those that are too slow for it |
 //! | `orphans` | commits the purges of a group again that was given up |
+//! | `shields` | adds learners to the shields while those are busy |
 //! | `problems` | the states that need an operator, each with its remedy |
 
 mod commands;
@@ -16,6 +17,7 @@ mod order;
 mod orphans;
 mod problems;
 mod released;
+mod shields;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -95,7 +97,14 @@ impl RosterManager {
                 sleep(TICK).await;
             }
         };
-        tokio::join!(observe, self.maintain(), self.watch_lag(), self.watch_speed(), self.carry_orphans());
+        tokio::join!(
+            observe,
+            self.maintain(),
+            self.watch_lag(),
+            self.watch_speed(),
+            self.carry_orphans(),
+            self.size_shields()
+        );
     }
 
     /// For how long this node has seen a member dead or stopped.
@@ -106,7 +115,7 @@ impl RosterManager {
     fn note_absences(&self) {
         let (view, mut absent) = (self.view(), self.0.absent.lock());
         absent.retain(|node, (status, _)| view.members.get(node).is_some_and(|now| now.status == *status));
-        for (node, member) in view.members.iter().filter(|(_, member)| !member.status.is_in_ring()) {
+        for (node, member) in view.members.absent() {
             absent.entry(*node).or_insert_with(|| (member.status, Instant::now()));
         }
     }
@@ -126,7 +135,5 @@ impl RosterManager {
 
 /// Whether a live durable node belongs to the region.
 fn has_live_node(view: &View, region: &str) -> bool {
-    view.members.values().any(|member| {
-        member.status.is_in_ring() && member.is_durable() && member.profile.ticket.claim.region == region
-    })
+    view.members.of_region(region).any(|(_, member)| member.status.is_in_ring() && member.is_durable())
 }

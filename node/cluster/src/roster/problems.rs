@@ -16,13 +16,18 @@ use starling_proto::{
 use tokio::time::Instant;
 
 use super::{Parts, RosterManager, has_live_node};
-use crate::gossip::silent_pops;
+use crate::{gossip::silent_pops, purges::RELAYS_MAX};
 
 /// Starts, elections and reloads cause these states briefly, so they are reported only after this time.
 const LASTING: Duration = Duration::from_secs(8);
 const SKEW_MAX_MS: u64 = 5_000;
 /// The limit of problems of one kind, and of names in one problem.
 const LISTED_MAX: usize = 10;
+
+/// A view holds no more nodes.
+const NODES_MAX: usize = 20_000;
+/// A leader pushes to two relays in each of so many PoPs at once.
+const POPS_MAX: usize = 500;
 
 const NODE_DOWN: &str = "NodeDown";
 const NODE_UNREACHABLE: &str = "NodeUnreachable";
@@ -33,7 +38,8 @@ const CLOCKS_DIFFER: &str = "ClocksDiffer";
 pub(super) const NODE_LAGGING: &str = "NodeLagging";
 const POP_SILENT: &str = "PopSilent";
 const REGION_SLOW: &str = "RegionSlow";
-const KINDS: [&str; 9] = [
+const MESH_NEARLY_FULL: &str = "MeshNearlyFull";
+const KINDS: [&str; 10] = [
     NODE_DOWN,
     NODE_UNREACHABLE,
     NODE_ISOLATED,
@@ -43,6 +49,7 @@ const KINDS: [&str; 9] = [
     NODE_LAGGING,
     POP_SILENT,
     REGION_SLOW,
+    MESH_NEARLY_FULL,
 ];
 
 impl RosterManager {
@@ -69,6 +76,7 @@ impl RosterManager {
         }
         found.extend(self.slow_regions().into_iter().map(of_slow_region));
         found.extend(of_files(&view, &roster));
+        found.extend(of_sizes(&view));
         found.extend(self.of_clocks(&view).await);
         let mut problems = self.0.problems.lock();
         let with_start = |new: Problem| {
@@ -129,7 +137,7 @@ impl RosterManager {
         let Parts { replication, gossip, seeds, .. } = &self.0.parts;
         let (name, is_alone) = (view.name_of(&view.me), view.reachable().next().is_none());
         let is_caught_up = replication.trust.is_caught_up();
-        let misses_any = view.expected().any(|(_, member)| member.status == Status::Dead);
+        let misses_any = view.members.with_status(Status::Dead).any(|(_, member)| member.is_expected());
         let unreached_by = replication.group.unreached_by();
         let (text, remedy) = if roster.revoked.contains(&view.me) {
             (format!("the ticket of {name} is revoked"), "give it a new key and ticket".to_owned())
@@ -181,7 +189,7 @@ impl RosterManager {
 
 /// A node stays suspect only while others reach it and this node does not.
 fn of_nodes(view: &View, status: Status) -> impl Iterator<Item = Problem> {
-    let members = view.expected().filter(move |(_, member)| member.status == status);
+    let members = view.members.with_status(status).filter(|(_, member)| member.is_expected());
     members.take(LISTED_MAX).filter_map(move |(id, member)| {
         let (name, claim) = (member.profile.name(), &member.profile.ticket.claim);
         let problem = if status == Status::Dead {
@@ -221,10 +229,34 @@ fn of_slow_region(region: String) -> Problem {
         .in_check("nodes")
 }
 
+/// Warns at four fifths of the sizes that a mesh is made for. The catalog has its own warning, which covers the roster.
+fn of_sizes(view: &View) -> Vec<Problem> {
+    let warning = |subject: String, count: usize, what: &str, limit: usize, remedy: &str| {
+        let text = format!("{subject} has {count} {what}, and is made for {limit} at most");
+        (5 * count >= 4 * limit).then(|| Problem::warning(MESH_NEARLY_FULL, text, remedy).in_check("nodes"))
+    };
+    let of_mesh = |count, what, limit| {
+        Some(warning("the mesh".to_owned(), count, what, limit, "start a second mesh")?.about("limit", what))
+    };
+    let largest = view.members.pops().max_by_key(|pop| pop.live.len()).and_then(|pop| {
+        let (subject, remedy) = (format!("the PoP {}", pop.name), "give further nodes another PoP");
+        Some(
+            warning(subject, pop.live.len(), "nodes", RELAYS_MAX, remedy)?.about("pop", pop.name.to_string()),
+        )
+    });
+    let sizes = [
+        largest,
+        of_mesh(view.members.len(), "nodes", NODES_MAX),
+        of_mesh(view.members.pops().len(), "PoPs", POPS_MAX),
+    ];
+    sizes.into_iter().flatten().collect()
+}
+
 fn of_files(view: &View, roster: &Roster) -> Option<Problem> {
     let own = roster.nodes.get(&view.me)?.services;
-    let differs = |id: &NodeId| roster.nodes.get(id).is_some_and(|node| node.services != own);
-    let others: Vec<NodeId> = view.reachable().map(|(id, _)| *id).filter(differs).collect();
+    let is_live = |id: &NodeId| view.members.get(id).is_some_and(|member| member.status.is_in_ring());
+    let differing = roster.nodes.iter().filter(|(_, node)| node.services != own);
+    let others: Vec<NodeId> = differing.map(|(id, _)| *id).filter(is_live).collect();
     if others.is_empty() {
         return None;
     }
@@ -251,6 +283,8 @@ impl Collector for RosterManager {
         expose! { out;
             /// Problems of the mesh that this node reports, by the name of their alert.
             gauge starling_mesh_problems = By("kind", counts);
+            /// Learners that shield this region beside its voters.
+            gauge starling_region_added_shields = self.added_shields().len();
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Several edges and one origin, with fault injection.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     future::Future,
     sync::Arc,
     time::Duration,
@@ -324,7 +324,7 @@ impl TestMesh {
             me: id(me),
             members: (0..self.places.len())
                 .map(|node| (id(node), member(node, self.name(node), self.places[node])))
-                .collect::<BTreeMap<_, _>>(),
+                .collect(),
             ring: Arc::new(ring_of(ring)),
             previous: None,
             hot: Arc::new(HashSet::new()),
@@ -336,8 +336,7 @@ impl TestMesh {
     pub fn pass_over(&self, node: usize) {
         for view in &self.views {
             view.send_modify(|view| {
-                let member = Arc::make_mut(view).members.get_mut(&id(node));
-                member.expect("all know all").passed_over = true;
+                Arc::make_mut(view).members.update(&id(node), |member| member.passed_over = true);
             });
         }
     }

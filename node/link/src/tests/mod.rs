@@ -10,6 +10,7 @@ mod raw;
 mod releases;
 mod round_trips;
 mod slow;
+mod spread;
 mod strangers;
 mod typed_calls;
 

@@ -405,7 +405,7 @@ fn all_of_the_pop_and_some_of_every_other_are_connected_to() {
     fixture.par_publishes(100, 1, &roster(&[100, 101, 102, 103]));
     let candidates = |fixture: &Fixture, connected: &[u16], target| -> Vec<NodeId> {
         let connected = ids(connected).into_iter().collect();
-        let found = fixture.members.greet_candidates(&connected, target, fixture.now);
+        let found = fixture.members.greet_candidates(&connected, target);
         found.into_iter().map(|(node, _)| node).collect()
     };
     let is_par = |node: &NodeId| ids(&[100, 101, 102, 103]).contains(node);

@@ -4,6 +4,7 @@
 
 mod elsewhere;
 mod floods;
+mod following;
 mod neighbours;
 mod properties;
 mod rings;

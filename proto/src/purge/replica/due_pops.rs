@@ -10,9 +10,8 @@ pub(super) struct DuePops {
 }
 
 impl DuePops {
-    /// Follows a new view, which has this many PoPs.
-    pub(super) fn resize(&mut self, pops: usize) {
-        self.queue.retain(|pop| *pop < pops);
+    /// Makes room for this many PoPs.
+    pub(super) fn grow(&mut self, pops: usize) {
         self.is_queued.resize(pops, false);
     }
 

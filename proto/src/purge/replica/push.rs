@@ -12,9 +12,16 @@ pub(super) struct Push {
     /// The log's head when the push began. A node that ends up there was reached.
     aim: Version,
     after: Option<Version>,
-    relay: Vec<NodeId>,
+    pub(super) relay: Vec<NodeId>,
     /// Whether this is a retry.
     is_again: bool,
+}
+
+impl Push {
+    /// A first attempt that names no further node.
+    pub(super) fn new(after: Version, aim: Version, now_ms: u64) -> Self {
+        Self { began_ms: now_ms, aim, after: Some(after), relay: Vec::new(), is_again: false }
+    }
 }
 
 /// A push that may begin.
@@ -43,7 +50,11 @@ impl Replica {
 
         let mut planned: VecDeque<(usize, VecDeque<Plan>)> = VecDeque::new();
         while self.pushes.len() < self.settings.pushes_max {
-            let due = self.due_pops.take().map(|pop| (pop, self.plans(pop, &region, head, now_ms)));
+            let due = self.due_pops.take();
+            if due.is_some_and(|pop| self.push_to_whole(pop, &region, head, now_ms, out)) {
+                continue;
+            }
+            let due = due.map(|pop| (pop, self.plans(pop, &region, head, now_ms)));
             let Some((pop, mut plans)) = due.or_else(|| planned.pop_front()) else { break };
             if let Some(plan) = plans.pop_front()
                 && (!plan.is_again || self.retries < retries_max)
@@ -65,7 +76,7 @@ impl Replica {
         let known = |id: &NodeId| reached.and_then(|nodes| nodes.get(id)).copied();
         let mut plans = VecDeque::new();
         let (mut through_relays, mut directly, mut again) = (Vec::new(), Vec::new(), Vec::new());
-        for id in &self.pops[pop] {
+        for id in &self.pops[pop].nodes {
             let Some(peer) = self.peers.get_mut(id) else { continue };
             if known(id).is_some_and(|at| at >= head) {
                 (peer.direct, peer.wait_until_ms) = (false, 0);
@@ -110,35 +121,47 @@ impl Replica {
 
     /// Picks enough relays to bring the PoP's active ones up to the target.
     fn relays(&self, pop: usize, nodes: &[NodeId], region: &Region, now_ms: u64) -> Vec<NodeId> {
-        let pushes = self.pops[pop].iter().filter_map(|id| self.pushes.get(&(region.clone(), *id)));
+        let pushes = self.pops[pop].nodes.iter().filter_map(|id| self.pushes.get(&(region.clone(), *id)));
         let is_young = |push: &Push| now_ms < push.began_ms + self.settings.retry_ms / 2;
         let at_it = pushes.filter(|push| is_young(push) && !push.relay.is_empty()).count();
+        self.best_relays(nodes, self.settings.relays_per_pop.max(1).saturating_sub(at_it))
+    }
+
+    pub(super) fn best_relays(&self, nodes: &[NodeId], count: usize) -> Vec<NodeId> {
         let mut relays: Vec<NodeId> = nodes.iter().filter(|id| self.peers[id].may_relay).copied().collect();
-        relays.sort_by_key(|id| {
+        relays.sort_by_cached_key(|id| {
             let peer = &self.peers[id];
             (peer.failed, Reverse(peer.answered_ms), peer.rtt_us.unwrap_or(u32::MAX), *id)
         });
-        relays.truncate(self.settings.relays_per_pop.max(1).saturating_sub(at_it));
+        relays.truncate(count);
         relays
     }
 
     fn begin(&mut self, plan: Plan, region: &Region, aim: Version, now_ms: u64, out: &mut Vec<Output>) {
         let Plan { to, relay, is_again } = plan;
-        let after = self.reach(region, &to);
-        for id in &relay {
-            if let Some(peer) = self.peers.get_mut(id) {
-                peer.covering += 1;
-                peer.covered_until_ms = now_ms + self.settings.retry_ms / 2;
-            }
-        }
+        let after = self.reached(region, &to);
+        self.cover(&relay, now_ms);
         out.push(Output::Push { to, region: region.clone(), after, relay: relay.clone() });
         let push = Push { began_ms: now_ms, aim, after, relay, is_again };
         self.pushes.insert((region.clone(), to), push);
         self.retries += usize::from(is_again);
     }
 
+    /// Notes that a push which began at this time is to be relayed to these nodes.
+    pub(super) fn cover(&mut self, relay: &[NodeId], began_ms: u64) {
+        for id in relay {
+            if let Some(peer) = self.peers.get_mut(id) {
+                peer.covering += 1;
+                peer.covered_until_ms = peer.covered_until_ms.max(began_ms + self.settings.retry_ms / 2);
+            }
+        }
+    }
+
     /// A push ended.
     pub(super) fn pushed(&mut self, to: NodeId, region: Region, answered: bool, now_ms: u64) {
+        if let Some(pop) = self.pop_pushed_through(&to) {
+            self.split(pop);
+        }
         let Some(push) = self.pushes.remove(&(region.clone(), to)) else { return };
         self.retries -= usize::from(push.is_again);
         let again_ms = now_ms + self.settings.retry_ms;

@@ -1,3 +1,5 @@
+mod whole_pops;
+
 use std::collections::HashSet;
 
 use core::net::SocketAddr;
@@ -5,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    members::{Addresses, Profile},
+    members::{Addresses, Member, Profile, Status},
     purge::Versions,
     ring::Ring,
     ticket::{Claim, Ticket},
@@ -85,6 +87,9 @@ fn leader(pops: u8, size: u8, index: u64, settings: ReplicaSettings) -> Replica 
 fn pushes(out: &[Output]) -> Vec<(NodeId, Vec<NodeId>)> {
     let push = |output: &Output| match output {
         Output::Push { to, relay, .. } => Some((*to, relay.clone())),
+        Output::PushToPop { to, pop, .. } => {
+            Some((*to, pop.live.iter().copied().filter(|id| id != to).collect()))
+        }
         Output::Compare { .. } => None,
     };
     out.iter().filter_map(push).collect()
@@ -93,7 +98,7 @@ fn pushes(out: &[Output]) -> Vec<(NodeId, Vec<NodeId>)> {
 fn compares(out: &[Output]) -> Vec<NodeId> {
     let compare = |output: &Output| match output {
         Output::Compare { with } => Some(*with),
-        Output::Push { .. } => None,
+        Output::Push { .. } | Output::PushToPop { .. } => None,
     };
     out.iter().filter_map(compare).collect()
 }
@@ -107,9 +112,7 @@ fn pushed(to: NodeId, answered: bool) -> Input {
 }
 
 fn reached_by_all(replica: &Replica, nodes: usize, index: u64) -> bool {
-    replica
-        .reached(&eu())
-        .is_some_and(|reached| reached.values().filter(|v| **v == at(index)).count() == nodes)
+    replica.members().keys().filter(|id| replica.reached(&eu(), id) == Some(at(index))).count() == nodes
 }
 
 #[test]
@@ -271,7 +274,7 @@ fn a_node_further_behind_than_the_relays_gets_a_direct_push() {
 #[test]
 fn reached_grows_and_another_life_replaces_it() {
     let mut replica = leader(2, 1, 5, ReplicaSettings::default());
-    let reach = |replica: &Replica| replica.reached(&eu()).and_then(|nodes| nodes.get(&id(1, 0)).copied());
+    let reach = |replica: &Replica| replica.reached(&eu(), &id(1, 0));
     replica.handle(reported(id(1, 0), 7), 0);
     replica.handle(reported(id(1, 0), 6), 0);
     assert_eq!(reach(&replica), Some(at(7)));
@@ -281,7 +284,7 @@ fn reached_grows_and_another_life_replaces_it() {
     assert_eq!(reach(&replica), Some(reborn));
     replica.handle(reported(id(9, 9), 9), 0);
     replica.handle(Input::View(view(1, 1, |_| ())), 0);
-    assert_eq!(replica.reached(&eu()), None, "nothing is kept of who is not in the view");
+    assert_eq!(replica.reached.get(&eu()), None, "nothing is kept of who is not in the view");
 }
 
 #[test]
@@ -371,7 +374,8 @@ fn views(seed: u64) -> Arc<View> {
     let view = view(4, 5, |_| ());
     let mut view = View::clone(&view);
     let (me, mut bits) = (view.me, seed);
-    view.members.retain(|id, member| {
+    let change = |(id, member): (&NodeId, &Member)| {
+        let mut member = member.clone();
         let what = bits & 7;
         bits = bits.rotate_right(3).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         member.status =
@@ -379,8 +383,9 @@ fn views(seed: u64) -> Arc<View> {
                 [what as usize % 6];
         member.passed_over = member.status != Status::Alive;
         member.versions.set(eu(), at(bits >> 8 & 15));
-        *id == me || what != 7
-    });
+        (*id == me || what != 7).then_some((*id, member))
+    };
+    view.members = view.members.iter().filter_map(change).collect();
     Arc::new(view)
 }
 
@@ -428,7 +433,7 @@ proptest! {
             }
             prop_assert!(pushing.len() <= 6);
             prop_assert!(comparing.len() <= compare::COMPARISONS_MAX);
-            let known = replica.reached(&eu()).map_or(0, BTreeMap::len);
+            let known = replica.reached.get(&eu()).map_or(0, BTreeMap::len);
             prop_assert!(known < there.members.len().max(1));
         }
     }

@@ -8,6 +8,7 @@ mod changes;
 mod collapse;
 mod cuts;
 mod deaths;
+mod delegates;
 mod flood;
 mod forming;
 mod forwarding;

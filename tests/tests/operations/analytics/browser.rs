@@ -201,3 +201,11 @@ async fn a_browser_follows_the_links_to_the_manual_and_searches_it() {
     let node = Node::builder().toml(service).start().await;
     browser.play("manual.js", &json!({ "admin": node.admin_url() })).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_shows_a_mesh_of_300_pops_and_asks_one_page_of_nodes() {
+    let browser = Browser::find();
+    let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
+    let node = Node::before(&origin).await;
+    browser.play("large-mesh.js", &json!({ "admin": node.admin_url() })).await;
+}

@@ -4,7 +4,7 @@
 //! node whose own network is at fault accuses nobody.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeSet, HashSet},
     net::IpAddr,
     sync::Arc,
     time::Duration,
@@ -12,9 +12,9 @@ use std::{
 
 use futures_util::future::join_all;
 use starling_analytics::Missing;
-use starling_edge::{Edge, check::Depth};
+use starling_edge::check::Depth;
 use starling_link::rpc::ask_each;
-use starling_proto::{NodeId, members::View, ticket::Claim};
+use starling_proto::{NodeId, members::View, purge::Region, ticket::Claim};
 
 use super::{
     listeners::{Listeners, ListenersCall},
@@ -73,12 +73,10 @@ impl Page {
 impl AdminState {
     pub(super) async fn survey_of(&self, service: Option<&str>, pages: &[Page]) -> Survey<'_> {
         let hosts = Vec::from_iter(BTreeSet::from_iter(pages.iter().map(|page| page.host.clone())));
-        let call = &ListenersCall { service: service.map(str::to_owned), hosts };
+        let call = ListenersCall { service: service.map(str::to_owned), hosts };
         let view = (self.view)();
         let live = view.members.iter().filter(|(_, member)| member.status.is_in_ring()).map(|(id, _)| *id);
-        let ask = |id| async move { (id, self.relay(id, call.clone(), CALL_TIMEOUT).await) };
-        let mut answers = ask_each(live.collect(), ask).await;
-        answers.sort_by_key(|(id, _)| *id);
+        let answers = self.relay_to_all(live.collect(), call, CALL_TIMEOUT).await;
         let mut survey = Survey { state: self, view, nodes: Vec::new(), missing: Vec::new(), sample: None };
         for (id, answer) in answers {
             match answer {
@@ -103,18 +101,10 @@ impl Survey<'_> {
         let shields = catalog.shields().flat_map(|(_, _, shields)| &shields.0);
         let shields = BTreeSet::from_iter(shields.map(|shield| shield.node));
         let mut nodes = Vec::from_iter(self.nodes.iter().map(|(id, _)| *id));
-        nodes.retain(|id| self.needs_origin(id, page));
+        let region = self.origin_region(page);
+        nodes.retain(|id| self.stands_in(id, region.as_ref()));
         nodes.sort_by_key(|id| !shields.contains(id));
-
-        let mut counts = BTreeMap::<&str, usize>::new();
-        let mut ranked = Vec::new();
-        for id in nodes {
-            let count = counts.entry(&self.claim(&id).region).or_default();
-            ranked.push((*count, id));
-            *count += 1;
-        }
-        ranked.sort_unstable();
-        self.sample = Some(ranked.into_iter().take(SAMPLE_NODES).map(|(_, id)| id).collect());
+        self.sample = Some(self.view.spread_over_regions(nodes).into_iter().take(SAMPLE_NODES).collect());
     }
 
     /// Visits all nodes, and compares what the origins answer them.
@@ -230,17 +220,23 @@ impl Survey<'_> {
 
     fn depth_at(&self, seen: &Seen, wanted: Depth) -> Depth {
         let is_sampled = self.sample.as_ref().is_none_or(|sample| sample.contains(&seen.node));
-        if is_sampled && self.needs_origin(&seen.node, &seen.page) { wanted } else { Depth::Node }
+        if is_sampled && self.stands_in(&seen.node, self.origin_region(&seen.page).as_ref()) {
+            wanted
+        } else {
+            Depth::Node
+        }
     }
 
-    /// With a `shield_region`, the nodes of other regions need not reach the origin, unless they serve a staged change.
-    fn needs_origin(&self, node: &NodeId, page: &Page) -> bool {
-        let Some(services) = self.state.edge.as_ref().map(Edge::current_services) else { return true };
-        let service = services.for_authority(&page.host).filter(|service| service.staged().is_none());
-        let Some(region) = service.and_then(|service| service.settings.shield_region.as_ref()) else {
-            return true;
-        };
-        let is_there = |node: &NodeId| self.claim(node).region == region.as_str();
-        is_there(node) || !self.nodes.iter().any(|(id, _)| is_there(id))
+    /// The only region whose nodes need to reach the origin: the `shield_region`, unless a change is staged or it has no node.
+    fn origin_region(&self, page: &Page) -> Option<Region> {
+        let services = self.state.edge.as_ref()?.current_services();
+        let service = services.for_authority(&page.host).filter(|service| service.staged().is_none())?;
+        let region = service.settings.shield_region.clone()?;
+        self.nodes.iter().any(|(id, _)| self.stands_in(id, Some(&region))).then_some(region)
+    }
+
+    /// Without a region, every node counts.
+    fn stands_in(&self, node: &NodeId, region: Option<&Region>) -> bool {
+        region.is_none_or(|region| self.claim(node).region == region.as_str())
     }
 }

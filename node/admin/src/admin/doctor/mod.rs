@@ -14,10 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::clock::unix_ms;
 use starling_link::rpc::{CallError, ask_each};
-use starling_proto::{
-    NodeId,
-    members::{Member, Status, View},
-};
+use starling_proto::members::{Member, Status};
 use tokio::time::{Instant, timeout_at};
 
 use self::{causes::Faults, clocks::Offset};
@@ -89,9 +86,15 @@ async fn examine_all(state: &AdminState, service: Option<String>, details: bool)
     let mut hosts = Hosts::resolve(chosen.flat_map(|service| service.hosts.clone()).collect()).await;
     let request = ExaminationRequest { service, addresses: hosts.addresses(), details };
     let (view, request) = (&*view, &request);
-    let mut outcomes = ask_each(view.expected().map(|(id, _)| *id).collect(), |id| async move {
-        let late = |_| Outcome::Failed("the time for all nodes ran out".to_owned());
-        (&view.members[&id], timeout_at(deadline, ask(state, view, id, request)).await.unwrap_or_else(late))
+    let (sent_ms, mut replies) = (unix_ms(), BTreeMap::new());
+    let live = view.expected().filter(|(_, member)| member.status.is_in_ring()).map(|(id, _)| *id);
+    let keep = |id, reply| drop(replies.insert(id, (reply, (sent_ms, unix_ms()))));
+    // A node without a reply is reported as late.
+    let _ =
+        timeout_at(deadline, state.for_each_reply(live.collect(), request.clone(), NODE_TIMEOUT, keep)).await;
+    let mut outcomes = ask_each(view.expected().map(|(id, _)| *id).collect(), |id| {
+        let (member, reply) = (&view.members[&id], replies.remove(&id));
+        async move { (member, outcome_of(state, member, reply, deadline).await) }
     })
     .await;
     outcomes.sort_by_key(|&(member, _)| {
@@ -123,19 +126,28 @@ async fn examine_all(state: &AdminState, service: Option<String>, details: bool)
     (diagnosis, faults)
 }
 
-async fn ask(state: &AdminState, view: &View, id: NodeId, request: &ExaminationRequest) -> Outcome {
-    if !view.members[&id].status.is_in_ring() {
+/// `reply` comes with the times at which the request was sent and the reply arrived.
+async fn outcome_of(
+    state: &AdminState,
+    member: &Member,
+    reply: Option<(Result<ExaminationReply, CallError>, (u64, u64))>,
+    deadline: Instant,
+) -> Outcome {
+    if !member.status.is_in_ring() {
         return Outcome::Absent;
     }
-    let sent_ms = unix_ms();
-    match state.relay(id, request.clone(), NODE_TIMEOUT).await {
+    let Some((reply, times_ms)) = reply else {
+        return Outcome::Failed("the time for all nodes ran out".to_owned());
+    };
+    match reply {
         Ok(reply) => {
-            let offset = Offset::of((sent_ms, unix_ms()), reply.examination.times_ms);
+            let offset = Offset::of(times_ms, reply.examination.times_ms);
             Outcome::Examined(reply, offset)
         }
         Err(CallError::EarlierRelease) => {
-            let report = state.relay(id, ReportCall {}, NODE_TIMEOUT).await;
-            Outcome::Older(report.ok().and_then(AnyReport::status).map(Box::new))
+            let report =
+                timeout_at(deadline, state.relay(member.profile.node(), ReportCall {}, NODE_TIMEOUT)).await;
+            Outcome::Older(report.ok().and_then(Result::ok).and_then(AnyReport::status).map(Box::new))
         }
         Err(CallError::Unreadable(why)) => Outcome::Failed(format!("its answer is not understood: {why}")),
         Err(why) => Outcome::Failed(why.to_string()),

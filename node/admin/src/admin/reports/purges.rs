@@ -1,9 +1,11 @@
 //! The JSON bodies of purges and warm-ups, which the CLI shares with the API.
 
+use std::collections::{BTreeSet, HashMap, HashSet};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_cluster::purges::{PurgeReceipt, Wait};
-use starling_proto::members::View;
+use starling_proto::{members::View, traffic::PopName};
 
 pub(crate) const WARM_URLS_MAX: usize = 1000;
 
@@ -47,6 +49,24 @@ pub struct ReceiptReport {
     /// Those of `dead` that run, but have been behind a log for longer than a lease. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lagging: Vec<String>,
+    /// The same by PoP. Earlier releases have none.
+    #[serde(default)]
+    pub pops: Vec<PopApplied>,
+}
+
+/// The acknowledgements of one PoP.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct PopApplied {
+    pub region: String,
+    pub pop: String,
+    /// The number of its nodes that have applied the purge.
+    pub applied: usize,
+    /// The time of the slowest of them since the commit.
+    pub after_ms: Option<u64>,
+    /// The names of its live nodes that have not acknowledged the purge.
+    pub missing: Vec<String>,
+    /// The names of its dead and lagging nodes that have not.
+    pub dead: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -58,8 +78,33 @@ pub struct ReceiptList {
 
 impl ReceiptReport {
     pub(crate) fn new(receipt: PurgeReceipt, view: &View) -> Self {
-        let runs = |name: &&String| view.named(name).any(|(_, member)| member.status.is_in_ring());
-        Self { lagging: receipt.dead.iter().filter(runs).cloned().collect(), receipt }
+        let applied =
+            HashMap::<_, _>::from_iter(receipt.applied.iter().map(|at| (at.node.as_str(), at.after_ms)));
+        let [missing, dead] = [&receipt.missing, &receipt.dead]
+            .map(|names| HashSet::<_>::from_iter(names.iter().map(String::as_str)));
+        let (mut lagging, mut pops) = (BTreeSet::new(), Vec::new());
+        for members in view.members.pops() {
+            let PopName { region, pop } = members.name.clone();
+            let mut pop =
+                PopApplied { region, pop, applied: 0, after_ms: None, missing: Vec::new(), dead: Vec::new() };
+            for member in members.all.iter().map(|id| &view.members[id]) {
+                // If two regions have a node of one name, the worse state counts for both.
+                let name = member.profile.name();
+                if missing.contains(name) {
+                    pop.missing.push(name.to_owned());
+                } else if dead.contains(name) {
+                    pop.dead.push(name.to_owned());
+                    lagging.extend(member.status.is_in_ring().then(|| name.to_owned()));
+                } else if let Some(after_ms) = applied.get(name) {
+                    pop.applied += 1;
+                    pop.after_ms = pop.after_ms.max(Some(*after_ms));
+                }
+            }
+            if pop.applied + pop.missing.len() + pop.dead.len() > 0 {
+                pops.push(pop);
+            }
+        }
+        Self { lagging: lagging.into_iter().collect(), pops, receipt }
     }
 }
 

@@ -43,6 +43,9 @@ pub struct StatusReport {
     pub problems: Vec<String>,
     /// The region's Raft group as this node sees it. A standalone node has none.
     pub group: Option<RegionStatus>,
+    /// The learners that shield the region beside its voters, because of its load.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added_shields: Vec<String>,
     /// The region that orders changes. A standalone node has none, and neither have earlier releases.
     pub order: Option<Order>,
     /// The same faults as `problems`, for programs. Earlier releases have none.

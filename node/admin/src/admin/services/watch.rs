@@ -17,7 +17,6 @@ use starling_base::{
     records::{CommitError, EditError, Retries},
 };
 use starling_edge::check::Redirects;
-use starling_link::rpc::ask_each;
 use starling_proto::{
     NodeId,
     members::{Status, View},
@@ -161,9 +160,10 @@ impl AdminState {
 
     pub(super) async fn ask_pop(&self, region: &str, pop: &str) -> PopReport {
         let view = &(self.view)();
-        let ask =
-            |id| async move { (view.name_of(&id), self.relay(id, StagedCall {}, CALL_TIMEOUT).await.ok()) };
-        let mut answers = ask_each(nodes_of(view, region, pop).collect(), ask).await;
+        let answers =
+            self.relay_to_all(nodes_of(view, region, pop).collect(), StagedCall {}, CALL_TIMEOUT).await;
+        let mut answers =
+            Vec::from_iter(answers.into_iter().map(|(id, answer)| (view.name_of(&id), answer.ok())));
         answers.sort_by(|one, other| one.0.cmp(&other.0));
         PopReport(answers)
     }

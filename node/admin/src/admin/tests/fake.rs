@@ -80,6 +80,8 @@ impl FakeNode {
             setting_keys: Vec::new,
             service_keys: Arc::new(Vec::new),
             disks: Arc::new(Vec::new),
+            origins: Arc::new(Vec::new),
+            failing_origins: Arc::new(Vec::new),
             diagnosis: Arc::new(Vec::new),
         };
         (node, state)

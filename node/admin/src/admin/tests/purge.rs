@@ -200,7 +200,11 @@ async fn the_text_of_one_purge_is_bounded() {
 #[tokio::test]
 async fn a_receipt_is_asked_for_by_the_id_of_its_purge() {
     let node = Node::start(vec![]).await;
-    let known = json!(receipt(Some(KNOWN)));
+    let mut known = json!(receipt(Some(KNOWN)));
+    known["pops"] = json!([
+        { "region": "eu", "pop": "ams", "applied": 0, "after_ms": null, "missing": ["ams-1"], "dead": [] },
+        { "region": "eu", "pop": "lon", "applied": 1, "after_ms": 3, "missing": [], "dead": [] },
+    ]);
     let encoded = KNOWN.replace('/', "%2F");
     for (path, wait, timeout_ms) in [
         (KNOWN.to_owned(), Wait::Committed, 0),

@@ -120,9 +120,10 @@ impl Settings {
         };
         match section {
             "dns" => {
-                let nodes = Roster::of(&catalog).nodes.into_values();
+                let nodes = Roster::of(&catalog).nodes;
                 let is_nearby = |address: &IpAddr| AddressClass::of(*address).is_nearby();
                 let private = nodes
+                    .values()
                     .filter(|node| node.public.iter().flat_map(|public| &public.addresses).any(is_nearby));
                 let remedy = "set `node.public_addresses` in its file, or addresses for its PoP";
                 let mut all = Vec::from_iter(

@@ -4,6 +4,8 @@
 
 use std::{collections::HashSet, net::SocketAddr};
 
+use starling_proto::members::Status;
+
 use super::{super::probes::DialReason, Task};
 
 /// The live nodes together greet each absent one about this often in a second.
@@ -15,15 +17,18 @@ impl Task {
     /// Call it once a second.
     pub(super) fn greet_absent(&mut self) {
         let view = self.view.borrow().clone();
+        let live_count = view.members.count(Status::Alive) + view.members.count(Status::Suspect);
+        let drawn = view.members.absent().filter(|_| rand::random_range(0..live_count.max(1)) < GREETERS);
+        let mut drawn = Vec::from_iter(drawn.map(|(node, member)| (*node, member.profile.addresses.mesh)));
+        if drawn.is_empty() {
+            return;
+        }
         let live = view.members.values().filter(|member| member.status.is_in_ring());
         let in_use: HashSet<SocketAddr> = live.map(|member| member.profile.addresses.mesh).collect();
-        let (earlier, later): (Vec<_>, Vec<_>) = view
-            .members
-            .iter()
-            .map(|(node, member)| (*node, member.profile.addresses.mesh))
-            .filter(|(_, address)| !in_use.contains(address))
-            .filter(|_| rand::random_range(0..in_use.len().max(1)) < GREETERS)
-            .partition(|(node, _)| *node <= self.last_absent);
+        drawn.retain(|(_, address)| !in_use.contains(address));
+        drawn.sort_unstable();
+        let (earlier, later): (Vec<_>, Vec<_>) =
+            drawn.into_iter().partition(|(node, _)| *node <= self.last_absent);
         for (node, address) in later.into_iter().chain(earlier).take(GREETINGS_MAX) {
             self.last_absent = node;
             self.probes.greet(DialReason::Absent, address);

@@ -26,23 +26,19 @@ pub(super) struct Bridges {
 
 /// The live nodes of each other PoP of which this node has no report.
 pub(crate) fn silent_pops(view: &View) -> BTreeMap<PopName, Vec<NodeId>> {
-    let mut silent = BTreeMap::<_, Vec<_>>::new();
-    let Some(me) = view.members.get(&view.me) else { return silent };
-    for (node, member) in view.members.iter().filter(|(_, member)| member.status == Status::Alive) {
-        let claim = &member.profile.ticket.claim;
-        if !claim.shares_pop(&me.profile.ticket.claim) && !view.pops.others.contains_key(&PopName::of(claim))
-        {
-            silent.entry(PopName::of(claim)).or_default().push(*node);
-        }
-    }
-    silent
+    let own = view.members.pop_of(&view.me).map(|pop| &pop.name);
+    let is_silent =
+        |name: &PopName| own.is_some_and(|own| own != name) && !view.pops.others.contains_key(name);
+    let silent = view.members.pops().filter(|pop| pop.count(Status::Alive) > 0 && is_silent(&pop.name));
+    let is_alive = |node: &NodeId| view.members[node].status == Status::Alive;
+    silent.map(|pop| (pop.name.clone(), pop.live.iter().copied().filter(is_alive).collect())).collect()
 }
 
 impl Task {
     /// Chooses among the PoPs that were silent at the last call too. Two summaries should fit between calls.
     pub(super) fn choose_bridges(&mut self) {
         let (view, rng) = (self.view.borrow().clone(), &mut rand::rng());
-        let silent = silent_pops(&view);
+        let silent = if self.members.is_following() { BTreeMap::new() } else { silent_pops(&view) };
         let unconnected = silent.iter().filter(|(pop, nodes)| {
             self.bridges.silent_before.contains_key(pop)
                 && !nodes.iter().any(|node| self.peers.is_connected(*node))

@@ -162,7 +162,7 @@ impl Task {
         let is_there = |node| {
             view.members.get(&node).is_some_and(|m| matches!(m.status, Status::Alive | Status::Suspect))
         };
-        let lacks_any = is_alone || view.members.values().any(|member| member.status == Status::Dead);
+        let lacks_any = is_alone || view.members.count(Status::Dead) > 0;
         for (seed, name) in self.seeds.due(is_alone, lacks_any, is_there, now) {
             self.probes.resolve(seed, name);
         }

@@ -73,14 +73,20 @@ impl Task {
         {
             let to_newcomers = std::mem::take(&mut self.has_newcomers);
             let summary = self.members.summary(to_newcomers);
-            self.publish(Topic::World, &wire::Gossip::Summary(Box::new(summary)));
+            if to_newcomers || !self.members.is_said_already(&summary, now) {
+                self.publish(Topic::World, &wire::Gossip::Summary(Box::new(summary)));
+            }
         }
         if is_due(&mut self.beats.bridges_ms, (2 * summary_ms).max(BRIDGES_MIN_MS), now) {
             self.choose_bridges();
+            if self.members.is_following() {
+                self.close_remote_connections(now);
+            }
         }
         if is_due(&mut self.beats.chores_ms, CHORES_MS, now) {
             self.housekeeping(now);
             self.greet_absent();
+            self.renew_greeting(now);
         }
     }
 
@@ -90,8 +96,7 @@ impl Task {
     }
 
     fn has_other_pops(&self) -> bool {
-        let own = &self.identity.ticket.claim;
-        self.view.borrow().members.values().any(|member| !member.profile.ticket.claim.shares_pop(own))
+        self.view.borrow().members.pops().len() > 1
     }
 
     /// Announces this node's departure to the PoP, and to all other nodes.

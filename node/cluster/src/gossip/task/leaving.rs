@@ -33,7 +33,7 @@ impl Task {
     /// Also announces the departure by greeting, since a node that just joined may have no swarm peers yet.
     fn greet_with_good_bye(&mut self) {
         self.publish_hello();
-        let neighbours = self.members.greet_candidates(&BTreeSet::new(), 0, self.clock.now_ms());
+        let neighbours = self.members.greet_candidates(&BTreeSet::new(), 0);
         for (node, address) in neighbours {
             if !self.probes.greet(DialReason::Peer(node), address) {
                 return;

@@ -6,6 +6,7 @@ mod greetings;
 mod heartbeat;
 mod leaving;
 mod network;
+mod news;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -15,16 +16,17 @@ use starling_base::{
 };
 use starling_proto::{
     NodeId, UnixMs,
-    members::{Input, Members, Notice, Output, Profile, RosterEntry, Status, View},
+    members::{self, Input, Members, Notice, Output, Profile, RosterEntry, Status, View},
     roster::Roster,
     wire,
 };
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    Channels, GossipError, LinkUpdate, Local, ReadLocal, Requests, Settings, VerifiedHello,
+    Channels, GossipError, LinkUpdate, Local, Question, ReadLocal, Requests, SMALL_MESH_MAX, Settings,
+    VerifiedHello,
     flood::FloodControl,
     log_throttle::LogThrottle,
     metrics::Counters,
@@ -37,8 +39,11 @@ use super::{
     validation::MessageValidator,
 };
 
-/// Roster entries per greeting.
+/// The entries that are read of a greeting.
 const ROSTER_MAX: usize = 1_000;
+/// The entries in this node's greeting. Summaries and news bring the rest of a larger mesh.
+const GREETING_NODES_MAX: usize = 64;
+const QUESTIONS_MAX: usize = 64;
 
 /// Everything gossip knows; owned by the task.
 pub struct Task {
@@ -58,7 +63,7 @@ pub struct Task {
     incoming: Incoming,
     hello: watch::Sender<Arc<wire::Hello>>,
     view: watch::Sender<Arc<View>>,
-    /// The roster for greetings, rebuilt when neighbours are chosen.
+    /// The roster for greetings.
     roster: Vec<RosterEntry>,
     /// A peer connected since this PoP's roster was last published.
     has_newcomers: bool,
@@ -73,8 +78,9 @@ pub struct Task {
 
 /// The queues that others fill.
 struct Incoming {
-    greetings: tokio::sync::mpsc::Receiver<VerifiedHello>,
-    link_news: tokio::sync::mpsc::Receiver<LinkUpdate>,
+    greetings: mpsc::Receiver<VerifiedHello>,
+    link_news: mpsc::Receiver<LinkUpdate>,
+    questions: (mpsc::Sender<Question>, mpsc::Receiver<Question>),
 }
 
 impl Task {
@@ -105,7 +111,11 @@ impl Task {
         let weight = settings.weight;
         let profile =
             Profile { ticket: identity.ticket.clone(), incarnation: settings.incarnation, addresses, weight };
-        let members = Members::new(profile, settings.members.clone(), now);
+        let members = Members::new(
+            profile,
+            members::Settings { remote_connections: settings.connections_target, ..settings.members.clone() },
+            now,
+        );
         let (view, watched) = watch::channel(Arc::new(members.view(now)));
         let Channels { greetings, link_news, probes, hello } = wires;
         let members_max = settings.members.members_max;
@@ -118,7 +128,7 @@ impl Task {
             probes: Probes::new(probes),
             throttle: LogThrottle::default(),
             counts: Arc::default(),
-            incoming: Incoming { greetings, link_news },
+            incoming: Incoming { greetings, link_news, questions: mpsc::channel(QUESTIONS_MAX) },
             roster: Vec::new(),
             has_newcomers: false,
             is_changed: true,
@@ -142,6 +152,10 @@ impl Task {
 
     pub(super) fn requests(&self) -> Arc<Requests> {
         Arc::clone(&self.requests)
+    }
+
+    pub(super) fn questions(&self) -> mpsc::Sender<Question> {
+        self.incoming.questions.0.clone()
     }
 
     pub(super) fn counts(&self) -> Arc<Counters> {
@@ -170,6 +184,9 @@ impl Task {
                     Some(news) => self.on_link_update(news),
                     None => news_open = false,
                 },
+                Some((request, reply)) = self.incoming.questions.1.recv() => {
+                    drop(reply.send(self.members.news(&request, self.clock.now_ms())));
+                }
                 done = self.probes.next() => self.on_done(done),
                 _ = ticks.tick() => self.on_tick(&local),
                 () = self.requests.urgent.notified() => self.on_tick(&local),
@@ -181,10 +198,11 @@ impl Task {
     /// Feeds an input to `Members` and executes its outputs.
     fn feed(&mut self, input: Input) {
         let now = self.clock.now_ms();
-        let mut view = None;
+        let mut has_changed = false;
         for output in self.members.handle(input, now) {
             match output {
-                Output::Changed => view = Some(self.members.view(now)),
+                Output::Changed => has_changed = true,
+                Output::AskForNews { node, request } => self.ask_for_news(node, request),
                 Output::Probe { target, via } => self.probe(target, via),
                 Output::Greet { node, address } => self.greet(node, address),
                 Output::Turned { node, from, to } => self.on_turned(node, from, to),
@@ -193,9 +211,9 @@ impl Task {
                 Output::Silent(nodes) => self.publish(Topic::Watch, &wire::Gossip::Silent(nodes)),
             }
         }
-        if let Some(view) = view {
+        if has_changed {
             self.is_changed = true;
-            self.view.send_replace(Arc::new(view));
+            self.view.send_replace(Arc::new(self.members.view(now)));
         }
     }
 
@@ -252,6 +270,7 @@ impl Task {
             ProbeResult::Probed { target, via, took } => {
                 self.feed(Input::Probed { target, via, took_us: took.map(micros) });
             }
+            ProbeResult::News(news) => self.on_news(news),
             ProbeResult::Unsent => {}
         }
     }
@@ -263,18 +282,25 @@ impl Task {
             self.expect(roster);
         }
         self.beat(now, local);
+        self.choose_topics();
         let missed = std::mem::take(&mut *self.requests.missed.lock());
         missed.into_iter().for_each(|node| self.feed(Input::Missed(node)));
         if std::mem::take(&mut self.is_changed) {
             let connected = self.peers.all_connected();
             let target = self.settings.connections_target;
-            let mut wanted = self.members.greet_candidates(&connected, target, now);
+            let mut wanted = self.members.greet_candidates(&connected, target);
             wanted.extend(&self.bridges.wanted);
             self.peers.want(&wanted, now);
-            self.roster = self.members.roster(ROSTER_MAX, now);
-            self.publish_hello();
+            if self.view.borrow().members.len() <= SMALL_MESH_MAX {
+                self.renew_greeting(now);
+            }
         }
         self.greet_and_dial(now);
+    }
+
+    fn renew_greeting(&mut self, now: UnixMs) {
+        self.roster = self.members.roster(GREETING_NODES_MAX, now);
+        self.publish_hello();
     }
 
     fn expect(&mut self, roster: Arc<Roster>) {

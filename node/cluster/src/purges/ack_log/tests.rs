@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use starling_proto::members::Status;
+
 use super::*;
 use crate::purges::tests::{node, view};
 
@@ -83,13 +85,34 @@ async fn a_waiter_is_woken_when_the_last_node_has_the_entry_or_is_dead() {
     let receipts = AckLog::new(is_seen);
     receipts.applied_here(at(1), 10);
     let far = Instant::now() + Duration::from_secs(3_600);
-    let waiting = tokio::join!(receipts.when_complete(at(1), far), async {
+    tokio::join!(receipts.until_complete(at(1), far), async {
         receipts.reached([(node(2), at(1))], 30);
         tokio::task::yield_now().await;
         seen.send_replace(view(&[(1, Status::Alive), (2, Status::Alive), (3, Status::Dead)]));
     });
-    let receipt = waiting.0.expect("known");
+    let receipt = receipts.receipt(at(1)).expect("known");
     assert_eq!((receipt.applied, receipt.missing), (vec![(node(1), 0), (node(2), 20)], vec![]));
-    let at_once = receipts.when_complete(at(2), Instant::now()).await.expect("known");
+    receipts.until_complete(at(2), Instant::now()).await;
+    let at_once = receipts.receipt(at(2)).expect("known");
     assert_eq!(at_once.missing, [node(1), node(2)], "the time is up");
+}
+
+#[test]
+fn a_pop_that_acknowledges_as_a_whole_counts_only_for_the_nodes_that_it_had() {
+    let three = view(&[(1, Status::Alive), (2, Status::Alive), (3, Status::Alive)]);
+    let mut state = Acks::default();
+    state.commit(at(5), 10);
+    state.pop_reached(three.members.pop_of(&node(1)).expect("it is a member"), at(5), 30);
+    let whole = state.pop_receipt(at(5), &three).expect("known");
+    assert_eq!((whole.pops.len(), &whole.nodes), (1, &Receipt::default()), "it names no node");
+    assert_eq!(
+        whole.clone().expand(&three.members).expect("the same").applied,
+        [1, 2, 3].map(|seed| (node(seed), 20))
+    );
+
+    let four = view(&[1, 2, 3, 4].map(|seed| (seed, Status::Alive)));
+    assert_eq!(whole.expand(&four.members), None);
+    assert_eq!(state.receipt(at(5), &four).expect("known").missing, [node(4)]);
+    state.reach(node(2), at(4), 40);
+    assert_eq!(state.receipt(at(5), &three).expect("known").missing, [node(2)], "its disk was rolled back");
 }

@@ -202,7 +202,7 @@ fn the_nearest_node_of_each_region_is_asked_before_a_second_one() {
         .map(|(id, region)| (id, region, Status::Alive));
     let mut view = view_of(1, alive.into_iter().chain([(6, "ap", Status::Suspect), (7, "ap", Status::Dead)]));
     for (id, rtt_us) in [(2, 10), (3, 300), (4, 200), (5, 900), (6, 100)] {
-        view.members.get_mut(&node(id)).expect("a member").rtt_us = Some(rtt_us);
+        view.members.update(&node(id), |member| member.rtt_us = Some(rtt_us));
     }
     assert_eq!(view.nearest(|claim| claim.region == "us"), [4, 3].map(node));
     assert_eq!(view.nearest_per_region(), [4, 5, 3, 6].map(node), "suspects come last");

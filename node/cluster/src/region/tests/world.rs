@@ -370,7 +370,7 @@ impl World {
     }
 
     fn show(&mut self) {
-        let members: BTreeMap<_, _> = self
+        let members: starling_proto::members::MemberMap = self
             .members
             .iter()
             .map(|(number, (pop, status))| {
