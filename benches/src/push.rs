@@ -221,6 +221,8 @@ enum Event {
     Arrives {
         to: u16,
         relay: Vec<u16>,
+        /// It comes from a relay, so the leader gets no answer to it.
+        is_relayed: bool,
     },
     /// A node acknowledges for itself and the nodes it relayed to.
     Answers {
@@ -240,16 +242,16 @@ impl Leader {
         let region = Region::new(CITIES[world.city(node)].1);
         let mut view = world.view.clone();
         view.me = id(node);
-        replica.handle(Input::Leads(Some(region.clone())), 0);
+        let mut stamp = Versions::default();
+        stamp.set(region.clone(), Version { epoch: 1, index: 1 });
+        replica.handle(Input::Applied(Arc::new(stamp)), 0);
         replica.handle(Input::View(Arc::new(view)), 0);
         // All nodes have the earlier entries.
         for other in 0..world.nodes {
             let at = Some(Version { epoch: 1, index: 1 });
             replica.handle(Input::Told { node: id(other), region: region.clone(), at }, 0);
         }
-        let mut stamp = Versions::default();
-        stamp.set(region.clone(), Version { epoch: 1, index: 1 });
-        replica.handle(Input::Applied(Arc::new(stamp)), 0);
+        replica.handle(Input::Leads(Some(region.clone())), 0);
         Self { node, region, replica, deciding: Duration::ZERO }
     }
 
@@ -291,13 +293,13 @@ impl Leader {
                 waits.insert(to, now);
                 post(&mut queue, now + CALL_US, Event::Fails { to });
                 let at = now + world.delay(self.node, to, faults, rng);
-                post(&mut queue, at, Event::Arrives { to, relay });
+                post(&mut queue, at, Event::Arrives { to, relay, is_relayed: false });
             }
             let Some(Reverse((at, _, event))) = queue.pop() else { break };
             now = at;
             match event {
                 Event::Arrives { to, .. } if is_dead(to) => {}
-                Event::Arrives { to, relay } => {
+                Event::Arrives { to, relay, is_relayed } => {
                     done.applied.entry(to).or_insert(now + APPLY_US);
                     // The node relays while it writes.
                     let mut told = now + APPLY_US;
@@ -305,7 +307,11 @@ impl Leader {
                     for other in relay {
                         done.messages += 1;
                         let arrives = now + world.delay(to, other, faults, rng);
-                        post(&mut queue, arrives, Event::Arrives { to: other, relay: Vec::new() });
+                        post(
+                            &mut queue,
+                            arrives,
+                            Event::Arrives { to: other, relay: Vec::new(), is_relayed: true },
+                        );
                         let answers = arrives + APPLY_US + world.delay(other, to, faults, rng);
                         if is_dead(other) || answers > now + RELAYED_US {
                             told = now + RELAYED_US;
@@ -314,7 +320,7 @@ impl Leader {
                             reached.push(other);
                         }
                     }
-                    if waits.contains_key(&to) {
+                    if !is_relayed && waits.contains_key(&to) {
                         let at = told + world.delay(to, self.node, faults, rng);
                         post(&mut queue, at, Event::Answers { from: to, reached });
                     }
