@@ -86,6 +86,12 @@ pub(crate) fn encode_bare(value: &impl Serialize) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, standard()).expect("numbers, bytes and texts can always be encoded")
 }
 
+/// Nodes compare these hashes, so the function is a part of the protocol.
+pub(crate) fn hash(value: &impl Serialize) -> u64 {
+    let hash = blake3::hash(&encode_bare(value));
+    u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+}
+
 pub(crate) fn decode_bare<const LIMIT: usize, T: DeserializeOwned>(
     bytes: &[u8],
     trailing: Trailing,

@@ -1,32 +1,33 @@
-//! A copy-on-write map by node id, for tables of the whole mesh that are published as snapshots.
-//!
-//! Ids are public keys, so their first byte spreads them evenly over shards, and keeps them in order. Clones share shards and
-//! values. A change copies one shard's pointers, and a comparison of two snapshots skips what they share.
+//! A [`CowMap`] by node id, whose snapshots also share their values.
 
 use std::{fmt, ops::Index, sync::Arc};
 
-use crate::NodeId;
+use crate::{CowMap, NodeId, cow_map::CowKey};
 
-const SHARDS: usize = 256;
+impl CowKey for NodeId {
+    type Borrowed = Self;
 
-/// Entries, sorted by id.
-type Shard<V> = Vec<(NodeId, Arc<V>)>;
+    fn stored(id: &Self) -> Self {
+        *id
+    }
+
+    /// Ids are public keys, so their first byte spreads them evenly, and keeps them in order.
+    fn shard(id: &Self) -> u8 {
+        id.as_bytes()[0]
+    }
+}
 
 /// It iterates in the order of ids.
 #[derive(PartialEq, Eq)]
-pub struct NodeMap<V> {
-    /// An empty shard is `None`, so that equal maps have one representation.
-    shards: Arc<[Option<Arc<Shard<V>>>; SHARDS]>,
-    len: usize,
-}
+pub struct NodeMap<V>(CowMap<Arc<V>, NodeId>);
 
 impl<V> NodeMap<V> {
     pub fn len(&self) -> usize {
-        self.len
+        self.0.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.0.is_empty()
     }
 
     pub fn get(&self, id: &NodeId) -> Option<&V> {
@@ -35,7 +36,7 @@ impl<V> NodeMap<V> {
 
     /// A value that can outlive the map without a copy.
     pub fn shared(&self, id: &NodeId) -> Option<&Arc<V>> {
-        find(self.shard(shard_of(id)), id)
+        self.0.get(id)
     }
 
     pub fn contains_key(&self, id: &NodeId) -> bool {
@@ -43,7 +44,7 @@ impl<V> NodeMap<V> {
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&NodeId, &V)> + Clone {
-        self.shards.iter().flatten().flat_map(|shard| shard.iter()).map(|(id, value)| (id, &**value))
+        self.0.iter().map(|(id, value)| (id, &**value))
     }
 
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &NodeId> + Clone {
@@ -62,58 +63,29 @@ impl<V> NodeMap<V> {
 
     /// The ids that were inserted or removed since an earlier state of this map.
     pub fn changed_since(&self, earlier: &Self) -> Vec<NodeId> {
-        let mut ids = Vec::new();
-        for number in 0..SHARDS {
-            let (now, then) = (self.shard(number), earlier.shard(number));
-            if std::ptr::eq(now, then) {
-                continue;
-            }
-            let is_kept =
-                |(id, value): &(NodeId, Arc<V>)| find(then, id).is_some_and(|old| Arc::ptr_eq(old, value));
-            let inserted = now.iter().filter(|entry| !is_kept(entry));
-            let removed = then.iter().filter(|(id, _)| find(now, id).is_none());
-            ids.extend(inserted.chain(removed).map(|(id, _)| *id));
-        }
-        ids
+        self.0.diff(&earlier.0, Arc::ptr_eq).into_iter().copied().collect()
     }
 
     /// Sets an id, and returns the value that it had.
     pub fn insert(&mut self, id: NodeId, value: V) -> Option<Arc<V>> {
-        let shard = Arc::make_mut(Arc::make_mut(&mut self.shards)[shard_of(&id)].get_or_insert_default());
-        match position(shard, &id) {
-            Ok(at) => Some(std::mem::replace(&mut shard[at].1, Arc::new(value))),
-            Err(at) => {
-                shard.insert(at, (id, Arc::new(value)));
-                self.len += 1;
-                None
-            }
-        }
+        self.0.insert(&id, Arc::new(value))
     }
 
     /// Removes an id, and returns the value that it had.
     pub fn remove(&mut self, id: &NodeId) -> Option<Arc<V>> {
-        let at = position(self.shard(shard_of(id)), id).ok()?;
-        let slot = &mut Arc::make_mut(&mut self.shards)[shard_of(id)];
-        let (_, value) = Arc::make_mut(slot.as_mut()?).remove(at);
-        slot.take_if(|shard| shard.is_empty());
-        self.len -= 1;
-        Some(value)
-    }
-
-    fn shard(&self, number: usize) -> &[(NodeId, Arc<V>)] {
-        self.shards[number].as_deref().map_or(&[], Vec::as_slice)
+        self.0.remove(id)
     }
 }
 
 impl<V> Clone for NodeMap<V> {
     fn clone(&self) -> Self {
-        Self { shards: Arc::clone(&self.shards), len: self.len }
+        Self(self.0.clone())
     }
 }
 
 impl<V> Default for NodeMap<V> {
     fn default() -> Self {
-        Self { shards: Arc::new([const { None }; SHARDS]), len: 0 }
+        Self(CowMap::default())
     }
 }
 
@@ -137,20 +109,8 @@ impl<V> Index<&NodeId> for NodeMap<V> {
 
 impl<V: fmt::Debug> fmt::Debug for NodeMap<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.iter()).finish()
+        self.0.fmt(f)
     }
-}
-
-fn position<V>(shard: &[(NodeId, Arc<V>)], id: &NodeId) -> Result<usize, usize> {
-    shard.binary_search_by(|(other, _)| other.cmp(id))
-}
-
-fn find<'a, V>(shard: &'a [(NodeId, Arc<V>)], id: &NodeId) -> Option<&'a Arc<V>> {
-    position(shard, id).ok().map(|at| &shard[at].1)
-}
-
-fn shard_of(id: &NodeId) -> usize {
-    id.as_bytes()[0].into()
 }
 
 #[cfg(test)]

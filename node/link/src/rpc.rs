@@ -11,7 +11,7 @@ use starling_proto::{
     wire::{self, Call, Lease, Reach, Refusal, Reply},
 };
 
-use super::{AskErrorKind, Caller, Link, Peer, spread};
+use super::{AskError, AskErrorKind, Caller, Link, Peer, spread};
 
 /// The nodes that one caller asks at a time.
 pub(crate) const CONCURRENCY: usize = 64;
@@ -56,6 +56,22 @@ pub async fn call<R: Rpc>(
     timeout: Duration,
 ) -> Result<R::Reply, CallError> {
     read::<R>(link.call(to, request.into_call(), timeout).await.map_err(|error| error.kind))
+}
+
+/// Makes a call, or the `earlier` one if the peer's release does not serve it.
+pub async fn call_or_earlier(
+    link: &dyn Caller,
+    to: Peer,
+    call: Call,
+    earlier: impl FnOnce() -> Call,
+    timeout: Duration,
+) -> Result<Reply, AskError> {
+    match link.call(to, call, timeout).await {
+        Err(AskError { kind: AskErrorKind::Refused(Refusal::NotServed), .. }) => {
+            link.call(to, earlier(), timeout).await
+        }
+        outcome => outcome,
+    }
 }
 
 pub(crate) fn read<R: Rpc>(outcome: Result<Reply, AskErrorKind>) -> Result<R::Reply, CallError> {

@@ -132,8 +132,4 @@ impl Members {
     fn records(&self) -> impl Iterator<Item = (&NodeId, &Record)> {
         self.met.iter().chain(&self.near)
     }
-
-    fn record(&self, id: &NodeId) -> Option<&Record> {
-        self.near.get(id).or_else(|| self.met.get(id))
-    }
 }

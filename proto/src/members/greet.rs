@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 use std::collections::BTreeSet;
 
-use super::{Members, Profile, failure_detector::mix, summarise::SPEAKERS};
+use super::{Members, Profile, failure_detector::mix, member_map::Contacts, summarise::SPEAKERS};
 use crate::NodeId;
 
 /// A node dials neighbours until it has this many connections in its PoP. Gossip reaches the others through these.
@@ -40,21 +40,21 @@ impl Members {
     /// In rounds: each takes one more node of every PoP, until there are enough.
     fn remote_candidates(&self, connected: &BTreeSet<NodeId>, target: usize) -> Vec<(NodeId, SocketAddr)> {
         let known = &self.directory.known;
-        let (per_pop, target) = if self.following.has_delegates {
-            (SPEAKERS, target.div_ceil(SPEAKERS))
+        let (contacts, target) = if self.following.has_delegates {
+            (Contacts::Delegates, target.div_ceil(SPEAKERS))
         } else {
-            (usize::MAX, target)
+            (Contacts::All, target)
         };
         let counts = |node: &&NodeId| {
             let pop = known.pop_of(node).filter(|pop| pop.name != self.place);
-            pop.is_some_and(|pop| pop.live.binary_search(node).is_ok_and(|rank| rank < per_pop))
+            pop.is_some_and(|pop| known.contacts(pop, contacts).contains(node))
         };
         let missing = target.saturating_sub(connected.iter().filter(counts).count());
         let mut wanted: Vec<(Rank, NodeId)> = Vec::new();
         for pop in known.pops().filter(|pop| missing > 0 && pop.name != self.place) {
             let is_elsewhere = pop.name.region != self.place.region;
             let (here, mut others): (Vec<NodeId>, Vec<NodeId>) =
-                pop.live.iter().take(per_pop).partition(|node| connected.contains(node));
+                known.contacts(pop, contacts).into_iter().partition(|node| connected.contains(node));
             others.sort_unstable_by_key(|node| mix(self.me(), *node));
             for (round, node) in (here.len()..).zip(others) {
                 wanted.push((Rank { round, is_elsewhere, spread: mix(self.me(), node) }, node));

@@ -3,7 +3,7 @@
 use std::{ops::Deref, sync::Arc};
 
 use super::{Member, Status, summarise::SPEAKERS};
-use crate::{NodeId, NodeMap, UnixMs, ticket::Claim, traffic::PopName};
+use crate::{NodeId, NodeMap, UnixMs, codec::hash, ticket::Claim, traffic::PopName};
 
 /// It reads like a [`NodeMap`].
 #[derive(Clone, Debug, Default)]
@@ -18,6 +18,12 @@ struct Pop {
     members: Arc<PopMembers>,
     /// When its last report arrived.
     heard_ms: UnixMs,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Contacts {
+    All,
+    Delegates,
 }
 
 /// The nodes of one PoP.
@@ -111,6 +117,14 @@ impl MemberMap {
         self.among(&pop.live).filter(|(_, member)| member.status == Status::Alive).take(SPEAKERS)
     }
 
+    /// The nodes through which other PoPs reach this one, by id.
+    pub(super) fn contacts(&self, pop: &PopMembers, contacts: Contacts) -> Vec<NodeId> {
+        match contacts {
+            Contacts::All => pop.live.clone(),
+            Contacts::Delegates => self.delegates(pop).map(|(id, _)| *id).collect(),
+        }
+    }
+
     /// When a member was last heard of, be it only in its PoP's report; 0 if only the roster knows it.
     pub fn heard_ms(&self, member: &Member) -> UnixMs {
         let Claim { region, pop, .. } = &member.profile.ticket.claim;
@@ -194,9 +208,4 @@ impl<const N: usize> From<[(NodeId, Member); N]> for MemberMap {
     fn from(members: [(NodeId, Member); N]) -> Self {
         Self::from_iter(members)
     }
-}
-
-/// Nodes compare digests, so the function is a part of the protocol.
-fn hash(id: &NodeId) -> u64 {
-    u64::from_le_bytes(*blake3::hash(id.as_bytes()).as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }

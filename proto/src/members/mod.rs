@@ -54,7 +54,7 @@ pub use hot::HOT_SET_MAX;
 pub use member_map::{MemberMap, PopMembers};
 pub use news::{NewsRequest, PopNews, ROSTERS_ASKED_MAX};
 pub use profile::{Addresses, HOT_KEYS_MAX, Health, Load, NodeState, Own, Profile, WEIGHTS};
-pub use settings::Settings;
+pub use settings::{MEMBERS_MAX, Settings};
 pub use summary::{PopSummary, ROSTER_MAX, RosterEntry};
 pub use view::{Member, Status, View};
 
@@ -214,8 +214,7 @@ impl Members {
     /// Whether exactly this ticket was shown before, so that its signature need not be checked again.
     pub fn knows_ticket(&self, ticket: &Ticket) -> bool {
         let claim = &ticket.claim;
-        let record = self.near.get(&claim.node).or_else(|| self.met.get(&claim.node));
-        if let Some(record) = record {
+        if let Some(record) = self.record(&claim.node) {
             return record.profile().ticket == *ticket;
         }
         let place = PopName::of(claim);
@@ -246,8 +245,12 @@ impl Members {
 
     /// Returns the status of a node that has a record. Cheaper than building a view.
     pub fn status(&self, node: &NodeId) -> Option<Status> {
-        let record = self.near.get(node).or_else(|| self.met.get(node));
-        record.map(|record| record.shown).or_else(|| (*node == self.me()).then(|| self.own_status()))
+        let shown = self.record(node).map(|record| record.shown);
+        shown.or_else(|| (*node == self.me()).then(|| self.own_status()))
+    }
+
+    fn record(&self, node: &NodeId) -> Option<&Record> {
+        self.near.get(node).or_else(|| self.met.get(node))
     }
 
     fn own_status(&self) -> Status {

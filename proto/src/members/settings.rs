@@ -3,6 +3,8 @@
 use crate::settings::Section;
 
 const HEARTBEATS_PER_SUMMARY: u64 = 4;
+/// A view holds no more nodes.
+pub const MEMBERS_MAX: usize = 20_000;
 
 crate::settings! {
     /// The timers of failure detection.
@@ -24,7 +26,7 @@ crate::settings! {
         fence_ms: u64 = internal(|| 5_000),
         /// A copy of `mesh.connections_target`. A mesh is large if other PoPs have more nodes.
         remote_connections: usize = internal(|| 24),
-        members_max: usize = internal(|| 20_000),
+        members_max: usize = internal(|| MEMBERS_MAX),
     }
     then Self::check;
 }

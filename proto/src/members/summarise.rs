@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Load, Member, Members, NodeState, Own, PopMembers, PopSummary, ROSTER_MAX, RosterEntry, Status};
+use super::{
+    Load, Member, Members, NodeState, Own, PopMembers, PopSummary, ROSTER_MAX, RosterEntry, Status,
+    member_map::Contacts,
+};
 use crate::{
     NodeId, UnixMs,
     traffic::{Fitness, PopReport},
@@ -116,9 +119,8 @@ impl Members {
     /// PoP gets half of the room, and the others give their delegates. Second-hand entries are not relayed. A node whose
     /// incarnation is behind comes first, even if it is dead, so that it finds its own.
     pub fn roster(&self, count: usize, now: UnixMs) -> Vec<RosterEntry> {
-        let is_short = self.count() > count;
-        let mut remote = self.remote_entries(if is_short { SPEAKERS } else { usize::MAX }, count, now);
-        remote.sort_by_key(|entry| entry.profile.ticket.claim.region != self.place.region);
+        let contacts = if self.count() > count { Contacts::Delegates } else { Contacts::All };
+        let remote = self.remote_entries(contacts, count, now);
         let near = self.near.iter().filter(|(_, record)| record.is_first_hand && !record.is_out());
         let near =
             near.map(|(_, record)| RosterEntry { profile: record.profile().clone(), status: record.status });
@@ -144,8 +146,8 @@ impl Members {
         all.into_iter().map(|(_, profile, status)| RosterEntry { profile: profile.clone(), status }).collect()
     }
 
-    /// The first nodes of each other PoP by id, until there are about `count`.
-    fn remote_entries(&self, per_pop: usize, count: usize, now: UnixMs) -> Vec<RosterEntry> {
+    /// Up to `count` nodes of other PoPs, those of this region first.
+    fn remote_entries(&self, contacts: Contacts, count: usize, now: UnixMs) -> Vec<RosterEntry> {
         let entry = |(node, member): (&NodeId, &Member)| match self.met.get(node) {
             Some(record) if record.is_first_hand => {
                 Some(RosterEntry { profile: record.profile().clone(), status: record.status })
@@ -158,8 +160,8 @@ impl Members {
         let remote = known.pops().filter(|pop| pop.name != self.place);
         let is_of_region = |pop: &&Arc<PopMembers>| pop.name.region == self.place.region;
         let pops = remote.clone().filter(is_of_region).chain(remote.filter(|pop| !is_of_region(pop)));
-        let nodes = pops.flat_map(|pop| pop.live.iter().take(per_pop));
-        nodes.filter_map(|node| entry((node, &known[node]))).take(count).collect()
+        let nodes = pops.flat_map(|pop| known.contacts(pop, contacts));
+        nodes.filter_map(|node| entry((&node, &known[&node]))).take(count).collect()
     }
 
     fn next_state(&mut self) -> NodeState {

@@ -219,7 +219,7 @@ impl Catalog {
         let digests = tables.map(|(kind, table)| (if kind == SERVICES { "" } else { kind }, table.digest()));
         let mut digests = Vec::from_iter(digests);
         digests.sort_unstable();
-        table::hash(&digests)
+        crate::codec::hash(&digests)
     }
 
     /// Whether this change of a service or record is later than what the catalog has.

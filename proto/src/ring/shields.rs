@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{Ring, added_shields};
 use crate::{
     Key, NodeId,
-    purge::{Catalog, Region, Version, kinds::SHIELDS},
+    purge::{Catalog, Region, Shield, Shields, Version, kinds::SHIELDS},
 };
 
 /// So many former shields are remembered.
@@ -31,12 +31,18 @@ pub struct ShieldRing {
 impl ShieldRings {
     /// Builds the rings from the catalog, for a node of the region `mine`.
     pub fn of(mine: Region, catalog: &Catalog) -> Self {
-        let ring = |(region, epoch, shields): (&Region, Version, &crate::purge::Shields)| {
-            let all = shields.0.iter().copied().chain(added_shields(catalog, region));
-            let nodes = Vec::from_iter(BTreeMap::from_iter(all.map(|shield| (shield.node, shield.weight))));
+        let ring = |(region, epoch, _): (&Region, Version, &Shields)| {
+            let weights = Self::nodes_in(region, catalog).map(|shield| (shield.node, shield.weight));
+            let nodes = Vec::from_iter(BTreeMap::from_iter(weights));
             (region.clone(), ShieldRing { epoch, ring: Arc::new(Ring::new(&nodes)) })
         };
         Self { mine, rings: catalog.shields().map(ring).collect(), former: Vec::new() }
+    }
+
+    /// The voters of a region, and then the shields that were added to them.
+    pub fn nodes_in(region: &Region, catalog: &Catalog) -> impl Iterator<Item = Shield> {
+        let voters = catalog.shields().filter(move |(of, ..)| *of == region);
+        voters.flat_map(|(_, _, shields)| shields.0.iter().copied()).chain(added_shields(catalog, region))
     }
 
     /// Whether two states of a catalog may have different rings.

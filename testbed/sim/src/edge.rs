@@ -8,7 +8,7 @@ use starling_link::Peer;
 use starling_proto::{
     Key, NodeId,
     purge::{Purged, Stamp, Subject},
-    ring::{Candidate, Hop, Plan, plan},
+    ring::{Candidate, Hop, Plan, ShieldRings, plan},
 };
 use starling_testbed::versioned::{Host, Object, Scope};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -98,11 +98,13 @@ impl Node {
     }
 
     fn plan(&self, key: Key, hop: Hop) -> Plan {
-        let (catalog, mut shields) = (self.records.catalog(), self.shields.lock());
-        if catalog.shields().map(|(_, at, _)| at).ne(shields.iter().map(|(_, ring)| ring.epoch)) {
+        let catalog = self.records.catalog();
+        let (shields, their_catalog) = &mut *self.shields.lock();
+        if ShieldRings::differ(&catalog, their_catalog) {
             *shields = shields.next(&catalog);
         }
-        plan(&self.view(), &shields, None, key, hop)
+        *their_catalog = catalog;
+        plan(&self.view(), shields, None, key, hop)
     }
 
     fn has_orphan_of(&self, subject: Subject<'_>) -> bool {

@@ -19,7 +19,7 @@ use starling_cluster::{
 use starling_proto::{
     NodeId,
     members::{Addresses, Health, Members, Profile, View},
-    purge::{Region, Versions},
+    purge::{Catalog, Region, Versions},
     ring::ShieldRings,
     ticket::{Admission, Claim, Ticket},
     traffic::{self, Fitness, Inputs, Intents, NodeReport, PopName, RouteStatus, TrafficPolicy},
@@ -60,7 +60,8 @@ pub struct Node {
     pub records: Records,
     pub roster: RosterManager,
     pub supervisor: Supervisor,
-    pub shields: Mutex<ShieldRings>,
+    /// The rings, and the catalog from which they were made.
+    pub shields: Mutex<(ShieldRings, Arc<Catalog>)>,
     view: watch::Receiver<Arc<View>>,
     policy: Mutex<TrafficPolicy>,
     gossip_tasks: (TaskTracker, CancellationToken),
@@ -124,7 +125,10 @@ impl Node {
         let node = process.node.get_or_init(|| Self {
             prober: Prober::new(link.clone(), gossip.view(), ACK_TIMEOUT),
             supervisor: Supervisor::default(),
-            shields: Mutex::new(ShieldRings::of(Region::new(site.region), &records.catalog())),
+            shields: Mutex::new((
+                ShieldRings::of(Region::new(site.region), &records.catalog()),
+                records.catalog(),
+            )),
             view: gossip.view(),
             policy: Mutex::new(TrafficPolicy::new(
                 id,

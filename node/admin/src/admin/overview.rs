@@ -50,7 +50,7 @@ struct MeshPop {
     left: usize,
     /// That of its healthiest node. It is null while the PoP's reports do not arrive.
     health: Option<Fitness>,
-    /// The use of its CPUs, in thousandths of the limit for shedding.
+    /// The use of its CPUs, in thousandths.
     cpu_permille: Option<u32>,
 }
 

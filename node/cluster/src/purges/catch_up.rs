@@ -3,12 +3,12 @@
 use std::{collections::HashMap, time::Duration};
 
 use futures_util::future::join_all;
-use starling_link::{AskError, AskErrorKind, Incoming, Peer};
+use starling_link::{Incoming, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::Status,
     purge::{Stamp, Versions},
-    wire::{Call, Comparison, Refusal, Reply},
+    wire::{Call, Comparison, Reply},
 };
 use tokio::{
     sync::mpsc,
@@ -108,13 +108,8 @@ impl Replicator {
         let peer = Peer::of(&parts.view.borrow(), with)?;
         let (here, digest) = (Versions::clone(&parts.store.stamp()), parts.store.catalog().borrow().digest());
         let asked_ms = parts.clock.up_ms();
-        let reply = match parts.link.call(peer, Call::Compare(here.clone(), digest), CALL_TIMEOUT).await {
-            Err(AskError { kind: AskErrorKind::Refused(Refusal::NotServed), .. }) => {
-                parts.link.call(peer, Call::Missing(here.clone()), CALL_TIMEOUT).await
-            }
-            reply => reply,
-        };
-        match reply {
+        let (call, earlier) = (Call::Compare(here.clone(), digest), || Call::Missing(here.clone()));
+        match rpc::call_or_earlier(&*parts.link, peer, call, earlier, CALL_TIMEOUT).await {
             Ok(Reply::Compared(comparison)) => {
                 self.note_clock(with, comparison.now_ms, asked_ms);
                 Some(comparison)

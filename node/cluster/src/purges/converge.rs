@@ -4,13 +4,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use starling_base::simulation::{RareBranch, reach};
-use starling_link::{AskError, AskErrorKind, Peer};
+use starling_link::{Peer, rpc};
 use starling_proto::{
     NodeId, UnixMs,
     purge::{Batch, Input, ServiceChange, Versions},
@@ -21,8 +20,10 @@ use super::replicate::Replicator;
 
 /// A catalog has some megabytes at most.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(30);
-/// Digests also differ while a change is on its way, so they count only at equal positions. Under a stream of entries those
-/// may never be equal, and so many mismatches in a row are taken for a real difference.
+/// Digests also differ while a change is on its way, so they count at once only at equal positions. Under a stream of purges those
+/// may never be equal. So many mismatches in a row, while this node's catalog stays the same, are taken for a real difference.
+const STEADY_MISMATCHES_MAX: u32 = 3;
+/// Under a stream of changes to the catalog itself, so many are.
 const MISMATCHES_MAX: u32 = 20;
 /// The number of nodes that are asked whether they have all that this one has.
 const WITNESSES_MAX: usize = 3;
@@ -30,13 +31,31 @@ const WITNESSES_MAX: usize = 3;
 /// The state between comparisons.
 #[derive(Default)]
 pub(super) struct Convergence {
-    mismatches: AtomicU32,
+    mismatches: Mutex<Mismatches>,
     /// Held during a merge. It holds both digests after the last one, which need not be repeated.
     merged: tokio::sync::Mutex<Option<(u64, u64)>>,
     /// Buckets whose head a merge has replaced, without the purge that belongs to it.
     unpurged: Mutex<BTreeSet<String>>,
     /// The time of each peer's machine when this node started.
     clocks: Mutex<BTreeMap<NodeId, UnixMs>>,
+}
+
+/// The comparisons in a row that have found different digests at different positions.
+#[derive(Default)]
+struct Mismatches {
+    all: u32,
+    /// Those since this node's catalog has had `digest`.
+    steady: u32,
+    digest: u64,
+}
+
+impl Mismatches {
+    /// Counts one more, and returns whether the difference has lasted too long for a change that is on its way.
+    fn count(&mut self, own_digest: u64) -> bool {
+        let steady = if own_digest == self.digest { self.steady + 1 } else { 1 };
+        *self = Self { all: self.all + 1, steady, digest: own_digest };
+        self.steady >= STEADY_MISMATCHES_MAX || self.all >= MISMATCHES_MAX
+    }
 }
 
 impl Replicator {
@@ -52,7 +71,7 @@ impl Replicator {
         if comparison.digest != self.digest() {
             let is_level =
                 comparison.versions.map_or(comparison.has_all, |there| there == *parts.store.stamp());
-            let is_real = is_level || mismatches.fetch_add(1, Relaxed) + 1 >= MISMATCHES_MAX;
+            let is_real = is_level || mismatches.lock().count(self.digest());
             if !is_real && self.is_caught_up() {
                 return true;
             }
@@ -60,7 +79,7 @@ impl Replicator {
                 return false;
             }
         }
-        mismatches.store(0, Relaxed);
+        *mismatches.lock() = Mismatches::default();
         true
     }
 
@@ -96,13 +115,8 @@ impl Replicator {
     async fn catalog_of(&self, node: NodeId) -> Option<(Versions, Vec<ServiceChange>)> {
         let parts = &self.0.parts;
         let (peer, own) = (Peer::of(&parts.view.borrow(), node)?, parts.store.catalog().borrow().clone());
-        let reply = match parts.link.call(peer, Call::CatalogPart(own.range_digests()), CATALOG_TIMEOUT).await
-        {
-            Err(AskError { kind: AskErrorKind::Refused(Refusal::NotServed), .. }) => {
-                parts.link.call(peer, Call::Catalog, CATALOG_TIMEOUT).await
-            }
-            reply => reply,
-        };
+        let call = Call::CatalogPart(own.range_digests());
+        let reply = rpc::call_or_earlier(&*parts.link, peer, call, || Call::Catalog, CATALOG_TIMEOUT).await;
         match reply.ok()? {
             Reply::CatalogPart(versions, part) => Some((versions, own.completing(part))),
             Reply::Catalog(versions, encoded) => Some((versions, encoded)),
@@ -183,4 +197,19 @@ impl Replicator {
 /// Whether each log has reached that position or a later epoch.
 pub(super) fn has_passed(here: &Versions, there: &Versions) -> bool {
     there.iter().all(|(region, at)| here.get(region) >= Some(at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_counts_sooner_while_the_own_catalog_stays_the_same() {
+        let comparisons_until_real = |digest_at: fn(u64) -> u64| {
+            let mut mismatches = Mismatches::default();
+            (1..100).find(|number| mismatches.count(digest_at(*number)))
+        };
+        assert_eq!(comparisons_until_real(|_| 7), Some(3));
+        assert_eq!(comparisons_until_real(|number| number), Some(20));
+    }
 }

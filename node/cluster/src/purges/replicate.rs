@@ -31,7 +31,7 @@ use starling_proto::{
     NodeId,
     members::{PopMembers, Status, View},
     purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
-    ring::{ShieldRings, added_shields},
+    ring::ShieldRings,
     roster::Roster,
     wire::{Call, Reach, Refusal, Reply},
 };
@@ -89,7 +89,14 @@ pub(super) struct Inner {
     was_caught_up: AtomicBool,
     replica: Mutex<Replica>,
     report: mpsc::Sender<Input>,
-    reports: Mutex<Option<mpsc::Receiver<Input>>>,
+    start: Mutex<Option<Start>>,
+}
+
+/// What the task takes when it starts.
+struct Start {
+    reports: mpsc::Receiver<Input>,
+    /// The first roster is that of this catalog.
+    catalog: Arc<Catalog>,
 }
 
 /// The result of executing a decision.
@@ -105,7 +112,8 @@ impl Replicator {
         let own = Region::new(parts.store.region());
         let (report, reports) = mpsc::channel(REPORTS_MAX);
         let replica = Mutex::new(Replica::new(me, ReplicaSettings::default()));
-        let reports = Mutex::new(Some(reports));
+        let catalog = parts.store.catalog().borrow().clone();
+        let roster = Roster::of(&catalog);
         let this = Self(Arc::new(Inner {
             parts,
             me,
@@ -113,17 +121,15 @@ impl Replicator {
             was_caught_up: AtomicBool::new(false),
             replica,
             report,
-            reports,
+            start: Mutex::new(Some(Start { reports, catalog })),
             convergence: Convergence::default(),
         }));
-        let catalog = this.0.parts.store.catalog().borrow().clone();
-        this.publish_roster(Roster::of(&catalog));
+        this.publish_roster(roster);
         this
     }
 
     fn publish_shields(&self, catalog: &Catalog) {
-        let voters = self.0.parts.roster.borrow().voters_of(&self.0.own).to_vec();
-        let shields = voters.into_iter().chain(added_shields(catalog, &self.0.own).map(|shield| shield.node));
+        let shields = ShieldRings::nodes_in(&self.0.own, catalog).map(|shield| shield.node);
         self.0.parts.link.set_shields(shields.filter(|node| *node != self.0.me).collect());
     }
 
@@ -137,11 +143,11 @@ impl Replicator {
 
     /// Runs pushes and anti-entropy until `stop`. `status` shows whether this node leads its region. Call it once.
     pub(super) async fn run(self, mut status: watch::Receiver<GroupStatus>, stop: CancellationToken) {
-        let Some(mut reports) = self.0.reports.lock().take() else { return };
+        let Some(Start { mut reports, catalog }) = self.0.start.lock().take() else { return };
         let parts = &self.0.parts;
         let (mut stamps, mut view) = (parts.store.stamps(), parts.view.clone());
-        let (mut catalogs, mut catalog) = (parts.store.catalog(), Arc::<Catalog>::default());
-        let mut roster = Roster::default();
+        let (mut catalogs, mut catalog) = (parts.store.catalog(), catalog);
+        self.publish_shields(&catalog);
         let mut ticks = clock::ticks(TICK);
         let mut under_way: JoinSet<Outcome> = JoinSet::new();
         // These inputs give the initial state.
@@ -159,8 +165,8 @@ impl Replicator {
             let before = std::mem::replace(&mut catalog, Arc::clone(&catalogs.borrow_and_update()));
             if !Arc::ptr_eq(&catalog, &before) {
                 if Roster::differs(&catalog, &before) {
-                    roster = roster.next(&catalog, &before);
-                    self.publish_roster(roster.clone());
+                    let roster = parts.roster.borrow().next(&catalog, &before);
+                    self.publish_roster(roster);
                 }
                 if ShieldRings::differ(&catalog, &before) {
                     self.publish_shields(&catalog);

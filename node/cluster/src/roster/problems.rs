@@ -9,7 +9,7 @@ use starling_base::{
 use starling_link::{Carrier, Peer};
 use starling_proto::{
     NodeId,
-    members::{Addresses, Status, View},
+    members::{Addresses, MEMBERS_MAX, Status, View},
     purge::Region,
     roster::Roster,
 };
@@ -24,8 +24,6 @@ const SKEW_MAX_MS: u64 = 5_000;
 /// The limit of problems of one kind, and of names in one problem.
 const LISTED_MAX: usize = 10;
 
-/// A view holds no more nodes.
-const NODES_MAX: usize = 20_000;
 /// A leader pushes to two relays in each of so many PoPs at once.
 const POPS_MAX: usize = 500;
 
@@ -246,7 +244,7 @@ fn of_sizes(view: &View) -> Vec<Problem> {
     });
     let sizes = [
         largest,
-        of_mesh(view.members.len(), "nodes", NODES_MAX),
+        of_mesh(view.members.len(), "nodes", MEMBERS_MAX),
         of_mesh(view.members.pops().len(), "PoPs", POPS_MAX),
     ];
     sizes.into_iter().flatten().collect()

@@ -32,6 +32,16 @@ async fn long(world: &TestMesh, path: &str, codings: Option<&str>) -> (HeaderMap
     (got.headers.clone(), got.whole().clone())
 }
 
+/// Each field must be as in the earlier answer or as in the later one. `Age` and the `ttl` of `Cache-Status` are both rounded
+/// down, so they step a millisecond apart, and three answers in a row may all differ.
+fn assert_is_between(before: &HeaderMap, between: &HeaderMap, after: &HeaderMap, case: &str) {
+    for name in between.keys().chain(after.keys()) {
+        let [before, between, after] =
+            [before, between, after].map(|fields| Vec::from_iter(fields.get_all(name)));
+        assert!(between == before || between == after, "{case}, {name}: {before:?}, {between:?}, {after:?}");
+    }
+}
+
 /// Named pages, and whether they are hits.
 pub fn pages() -> Vec<(&'static str, Page, bool)> {
     let text = |page: Page| page.with("content-type", "text/html; charset=utf-8");
@@ -72,9 +82,11 @@ async fn both_paths_answer_alike() {
             let expected = long(&world, &path, codings).await;
             let after = short(&world, &path, codings);
             assert_eq!(after.is_some(), *is_short, "{name}, {codings:?}");
-            // The clock may tick over a second between the two.
-            let is_same = after.as_ref() == Some(&expected) || before.as_ref() == Some(&expected);
-            assert!(is_same || !is_short, "{name}, {codings:?}:\n{after:?}\n{expected:?}");
+            if let Some(after) = &after {
+                let (case, before) = (format!("{name}, {codings:?}"), before.as_ref().unwrap_or(after));
+                assert_eq!(after.1, expected.1, "{case}");
+                assert_is_between(&before.0, &expected.0, &after.0, &case);
+            }
         }
     }
     world.purge(0, "/plain").await;

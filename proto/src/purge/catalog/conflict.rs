@@ -10,10 +10,13 @@
 use super::{
     Catalog, Hlc, Record,
     lineage::{Dot, Lineage, Writer},
-    table::{Item, hash},
+    table::Item,
     units::Units,
 };
-use crate::purge::kinds::{self, CONFLICT, Unit};
+use crate::{
+    codec::hash,
+    purge::kinds::{self, CONFLICT, Unit},
+};
 
 /// An acknowledged change that is not in effect, and that nobody has knowingly replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

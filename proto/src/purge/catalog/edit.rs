@@ -4,11 +4,12 @@ use super::{
     Catalog, Change, Hlc, ServiceChange,
     conflict::{Conflict, reconcile},
     lineage::{Lineage, Writer},
-    table::{Item, hash},
+    table::Item,
     units::Units,
 };
 use crate::{
     NodeId,
+    codec::hash,
     purge::kinds::{self, CONFLICT, SERVICE, STAGED},
 };
 

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Hlc, table::hash};
+use super::Hlc;
 use crate::NodeId;
+use crate::codec::hash;
 
 const DOTS_MAX: usize = 5;
 const MARK: [u8; 2] = *b"L1";

@@ -5,7 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, ServiceChange, table::hash};
+use super::{Catalog, ServiceChange};
+use crate::codec::hash;
 
 const RANGES: usize = 256;
 

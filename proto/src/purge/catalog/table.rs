@@ -11,7 +11,7 @@ use super::{
     horizon::Horizon,
     lineage::{Lineage, Writer},
 };
-use crate::{CowMap, UnixMs, purge::kinds};
+use crate::{CowMap, UnixMs, codec::hash, purge::kinds};
 
 pub(super) const SERVICES: &str = kinds::SERVICE.name;
 
@@ -216,10 +216,4 @@ impl Table {
         }
         gone
     }
-}
-
-/// Nodes compare these hashes, so the function is a part of the protocol.
-pub(super) fn hash(value: &impl serde::Serialize) -> u64 {
-    let hash = blake3::hash(&crate::codec::encode_bare(value));
-    u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }

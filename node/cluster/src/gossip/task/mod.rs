@@ -69,6 +69,8 @@ pub struct Task {
     has_newcomers: bool,
     /// The members or connections changed since neighbours were chosen.
     is_changed: bool,
+    /// The overlay has been told not to hear summaries.
+    is_following: bool,
     beats: heartbeat::Schedule,
     bridges: bridges::Bridges,
     requests: Arc<Requests>,
@@ -132,6 +134,7 @@ impl Task {
             roster: Vec::new(),
             has_newcomers: false,
             is_changed: true,
+            is_following: false,
             beats: heartbeat::Schedule::default(),
             bridges: bridges::Bridges::default(),
             requests: Arc::default(),

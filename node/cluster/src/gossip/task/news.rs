@@ -42,7 +42,7 @@ impl Task {
     /// Subscribes to summaries unless this node follows.
     pub(super) fn choose_topics(&mut self) {
         let is_following = self.members.is_following();
-        if u64::from(is_following) != self.counts.is_following.get() {
+        if is_following != std::mem::replace(&mut self.is_following, is_following) {
             reach(if is_following { RareBranch::FollowedDelegates } else { RareBranch::StoppedFollowing });
             self.counts.is_following.set(is_following.into());
             self.overlay.hear_summaries(!is_following);
