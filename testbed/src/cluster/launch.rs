@@ -14,9 +14,6 @@ use anyhow::{Context, ensure};
 use super::{Node, State, admin_token_config, mesh::run, process::Launch};
 use crate::net::anycast::Anycast;
 
-/// A larger region forms its group with this many nodes, and the others join it.
-const REGION_EXPECT_MAX: usize = 3;
-
 const LOG_LINES: usize = 12;
 
 /// The fault injection library in the testbed's directory.
@@ -40,7 +37,7 @@ pub fn node<'a>(testbed: &'a Path, state: &'a State, node: &'a Node) -> Launch<'
             ("--cluster-key-pub", "../../cluster.pub".to_owned()),
             ("--ticket", "ticket".to_owned()),
         ]);
-        named.extend((!node.is_first).then(|| ("--region-expect", count.min(REGION_EXPECT_MAX).to_string())));
+        named.extend((!node.is_first).then(|| ("--region-expect", region_expect(count).to_string())));
     }
     for (flag, value) in named {
         arguments.extend([flag.into(), value.into()]);
@@ -59,6 +56,11 @@ pub fn node<'a>(testbed: &'a Path, state: &'a State, node: &'a Node) -> Launch<'
         dir: node.dir.clone(),
         log: node.log(),
     }
+}
+
+/// With less than a majority, two parts of a region could each form a group before they meet.
+fn region_expect(nodes: usize) -> usize {
+    nodes.min(3).max(nodes / 2 + 1)
 }
 
 /// The node's own address and the anycast addresses.
@@ -206,11 +208,12 @@ mod tests {
     }
 
     #[test]
-    fn a_region_forms_its_group_at_three_nodes_at_most() {
+    fn a_large_region_forms_its_group_with_a_majority() {
         let state = state("thirty-nodes");
         let launch = node(Path::new("/nowhere"), &state, &state.nodes[0]);
         let at =
             launch.arguments.iter().position(|argument| argument == "--region-expect").expect("it is said");
-        assert_eq!(launch.arguments[at + 1], "3");
+        assert_eq!(launch.arguments[at + 1], "6");
+        assert_eq!([1, 2, 3, 5, 25].map(region_expect), [1, 2, 3, 3, 13]);
     }
 }

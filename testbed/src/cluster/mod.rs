@@ -50,6 +50,11 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
+/// The pause between two questions to each of so many nodes. Beyond a dozen, the answers would take the CPU that they need to settle.
+fn pause_among(nodes: usize) -> Duration {
+    ASK_EVERY * (nodes * nodes / 200).clamp(1, 30) as u32
+}
+
 /// A node that reports its status more slowly counts as unhealthy.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -257,7 +262,7 @@ impl Cluster {
 
     async fn answers(&self, name: &str, path: &str, time_limit: Duration) -> anyhow::Result<()> {
         let (node, admin) = (self.node(name)?, self.admin(name)?);
-        let begun = Instant::now();
+        let (begun, pause) = (Instant::now(), pause_among(self.state().nodes.len()));
         loop {
             let answer = admin.look(path).await;
             if answer.as_ref().is_ok_and(|answer| answer.status.is_success()) {
@@ -274,11 +279,11 @@ impl Cluster {
                     Err(error) => format!("{error}"),
                 };
                 bail!(
-                    "{name} is not ready after {time_limit:.0?}: {told}; its log is {}",
-                    node.log().display()
+                    "{name} is not ready after {time_limit:.0?}: {told}; the end of its log:\n{}",
+                    log_end(&node.dir)
                 );
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(pause).await;
         }
     }
 

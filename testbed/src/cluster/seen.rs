@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::{ASK_EVERY, Admin, Cluster, Node, Progress};
+use super::{Admin, Cluster, Node, Progress, pause_among};
 
 /// The interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
@@ -190,7 +190,7 @@ where
                 if lacks.len() > 1 { format!("; and {} more", lacks.len() - 1) } else { String::new() };
             tell(&format!("still: {}{more}", lacks[0]));
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(pause_among(nodes.len())).await;
     }
 }
 
