@@ -78,7 +78,7 @@ async fn serve(
     let mut process = Process::new(&config)?;
     let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
     let _keep_alive = KeepAlive::start(&Handle::current());
-    huge_pages::avoid_if_small();
+    huge_pages::avoid_if_small(config.store.memory_bytes_max);
     let started = Started::new(sources, &mut config);
     let node =
         Process::start(config, started, inheritance.as_deref().map_or(&[], Inheritance::sockets)).await?;

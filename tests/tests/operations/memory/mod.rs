@@ -57,3 +57,10 @@ fn png(width: u32, height: u32, padding_bytes: usize) -> Bytes {
     writer.finish().unwrap();
     file.into()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_the_default_cache_takes_no_huge_pages_on_any_machine() {
+    let node = Node::builder().origin("http://127.0.0.1:1").start().await;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
