@@ -6,7 +6,7 @@ use std::{
 };
 
 use starling_proto::UnixMs;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sleep_until};
 
 use crate::simulation::host;
 
@@ -57,12 +57,21 @@ impl Clock {
 /// Ticks at once, and then at each multiple of `period` since a moment that the whole process shares. Periodic tasks thus
 /// wake an idle node together. A tick that was missed is skipped.
 pub fn ticks(period: Duration) -> Interval {
-    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (first, now) = (host().map_or_else(|| *FIRST, |host| host.started()), Instant::now());
-    let late_ns = now.saturating_duration_since(first).as_nanos() % period.as_nanos();
-    let mut ticks = interval_at(now - Duration::from_nanos(late_ns as u64), period);
+    let mut ticks = interval_at(latest_tick(period), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
+}
+
+/// Sleeps until the next of those [`ticks`], which is at most `period` away.
+pub fn next_tick(period: Duration) -> Sleep {
+    sleep_until(latest_tick(period) + period)
+}
+
+fn latest_tick(period: Duration) -> Instant {
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (first, now) = (host().map_or_else(|| *FIRST, |host| host.started()), Instant::now());
+    let late_ns = now.saturating_duration_since(first).as_nanos() % period.as_nanos().max(1);
+    now - Duration::from_nanos(late_ns as u64)
 }
 
 /// The machine's time since the Unix epoch, which may step. Logs, traces and alerts carry it.

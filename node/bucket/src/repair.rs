@@ -13,7 +13,7 @@ use std::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_base::{shares::is_nearly_used, tasks::Tasks};
+use starling_base::{clock::next_tick, shares::is_nearly_used, tasks::Tasks};
 use tokio::time::Instant;
 
 use super::{
@@ -89,7 +89,7 @@ impl Buckets {
         let pause_max = PAUSE_MAX.min(parts.settings.gc_grace / 2);
         let (mut passes, mut members) = (HashMap::<String, Pass>::new(), Topology::default());
         loop {
-            tokio::time::sleep(TICK).await;
+            next_tick(TICK).await;
             let generations = Head::generations(&parts.catalog.borrow());
             if generations.is_empty() || self.0.demand_staying().is_err() {
                 continue;

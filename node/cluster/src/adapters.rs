@@ -19,8 +19,11 @@ use crate::gossip::{LinkUpdate, Probe, VerifiedHello};
 
 /// The limit of concurrent probes. Further ones wait in their channel.
 const PROBES_MAX: usize = 128;
-/// A ping that met the local limit of calls is retried after this time.
+/// A ping that met the local limit of calls is retried after this time, which doubles with each try.
 const PING_AGAIN: Duration = Duration::from_millis(20);
+
+/// Why a greeting was not sent.
+pub(crate) const HELD_BACK: &str = "this node is short of CPU, and greets it later";
 
 /// Pings other nodes over the link.
 #[derive(Clone)]
@@ -70,6 +73,7 @@ impl Prober {
             Probe::Greet { address, expected, reply } => {
                 let heard = match self.link.greet(address, expected).await {
                     Ok(Greeting { from, hello, .. }) => Ok(VerifiedHello { from, hello }),
+                    Err(error) if error.kind == AskErrorKind::Full => Err(HELD_BACK.to_owned()),
                     Err(error) => Err(error.to_string()),
                 };
                 let _ = reply.send(heard);
@@ -114,14 +118,19 @@ impl Prober {
         timeout: Duration,
     ) -> Result<(Option<Reply>, Duration), NotSent> {
         let give_up = Instant::now() + timeout;
+        let mut pause = PING_AGAIN;
         loop {
             let asked = Instant::now();
             match self.link.call(peer, call.clone(), timeout).await {
                 Ok(reply) => return Ok((Some(reply), asked.elapsed())),
+                Err(error) if error.kind == AskErrorKind::Silent && self.link.is_starved() => {
+                    return Err(NotSent);
+                }
                 Err(error) if error.kind != AskErrorKind::Full => return Ok((None, asked.elapsed())),
                 Err(_) if Instant::now() >= give_up => return Err(NotSent),
-                Err(_) => tokio::time::sleep(PING_AGAIN).await,
+                Err(_) => tokio::time::sleep_until(give_up.min(Instant::now() + pause)).await,
             }
+            pause *= 2;
         }
     }
 
@@ -130,7 +139,7 @@ impl Prober {
     }
 }
 
-/// The local limit of calls to the peer was reached.
+/// The local limit of calls to the peer was reached, or this node is too starved to tell whether the peer is silent.
 struct NotSent;
 
 pub async fn pass_greetings(mut greetings: mpsc::Receiver<Greeting>, heard: mpsc::Sender<VerifiedHello>) {

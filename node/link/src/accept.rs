@@ -71,7 +71,8 @@ impl Inner {
             let (incoming, handshake) = self.admit_quic(incoming)?;
             Some(self.clone().serve_quic(incoming, handshake))
         });
-        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(self.watch_clients()));
+        let watch = async { tokio::join!(self.watch_clients(), self.watch_lateness()) };
+        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(watch));
         drop(listener);
         self.stopping.cancel();
         if self.overlap.has_begun() {
@@ -117,6 +118,11 @@ impl Inner {
             }
             return None;
         }
+        if self.has_enough_handshakes() {
+            self.totals.connections_refused.add(1);
+            incoming.refuse();
+            return None;
+        }
         let Some(permit) = self.permit(&self.handshakes, incoming.remote_address()) else {
             incoming.refuse();
             return None;
@@ -127,7 +133,7 @@ impl Inner {
     async fn serve_tcp(self: Arc<Self>, stream: TcpStream, address: SocketAddr, handshake: ConnectionPermit) {
         dial::prepare(&stream);
         let acceptor = TlsAcceptor::from(self.tls.server.clone());
-        let within = self.settings.connect_timeout;
+        let within = self.patient_connect_timeout();
         let deadline = Instant::now() + within;
         let tls =
             match timeout_at(deadline, acceptor.accept(BufReader::with_capacity(READ_BYTES, stream))).await {
@@ -216,7 +222,7 @@ impl Inner {
 
     async fn serve_quic(self: Arc<Self>, incoming: quinn::Incoming, handshake: ConnectionPermit) {
         let address = incoming.remote_address();
-        let within = self.settings.connect_timeout;
+        let within = self.patient_connect_timeout();
         let connected = timeout(within, async { incoming.accept()?.await }).await;
         let Ok(Ok(connection)) = connected else {
             return self.auth.log_rejection(address, None, &HandshakeError::Late);

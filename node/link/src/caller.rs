@@ -21,6 +21,10 @@ pub trait Caller: Send + Sync + 'static {
     fn revoke(&self, nodes: BTreeSet<NodeId>);
     /// Names the shields of this node's region, to which connections are opened before the first fetch.
     fn set_shields(&self, shields: Vec<NodeId>);
+    /// Whether this node is so short of CPU that its timers fire late.
+    fn is_starved(&self) -> bool {
+        false
+    }
 }
 
 impl Caller for Link {
@@ -42,5 +46,9 @@ impl Caller for Link {
 
     fn set_shields(&self, shields: Vec<NodeId>) {
         *self.0.shields.lock() = shields;
+    }
+
+    fn is_starved(&self) -> bool {
+        self.0.starvation.is_starved()
     }
 }

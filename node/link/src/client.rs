@@ -12,11 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use starling_base::tasks::Tasks;
 use starling_proto::{
     NodeId,
     wire::{self, Message},
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     ControlPlane, Inner, ack,
@@ -28,6 +30,7 @@ use super::{
     peers::PeerEntry,
     settings::{Carrier, Peer},
     slots::{Slot, Slots},
+    starvation::Lane,
     warm::{Demand, SPARES_IN_USE},
 };
 
@@ -239,7 +242,40 @@ impl Inner {
         }
     }
 
+    /// A heartbeat of Raft waits less long than a handshake may take. If its end closed the connection, a slow peer would get
+    /// a handshake for each. So a call goes on without its caller for that long, and leaves its connection to the next.
     pub(super) async fn call(
+        self: &Arc<Self>,
+        to: Peer,
+        call: &wire::Call,
+        within: Duration,
+    ) -> Result<wire::Reply, AskError> {
+        self.ration(to, call)?;
+        let late_max = self.patient_connect_timeout();
+        if within >= late_max {
+            return self.send_call(to, call, within).await;
+        }
+
+        let ends = Instant::now() + late_max;
+        // Its own timeout never comes, or the failure would be reported twice.
+        let mut sent = Arc::clone(self).send_owned_call(to, call.clone(), 2 * late_max);
+        if let Ok(reply) = timeout(within, &mut sent).await {
+            return reply;
+        }
+        self.late_calls.start_until(&self.stopping, timeout_at(ends, sent));
+        Err(self.timed_out(&self.peers.of(to.id), within))
+    }
+
+    fn send_owned_call(
+        self: Arc<Self>,
+        to: Peer,
+        call: wire::Call,
+        within: Duration,
+    ) -> BoxFuture<'static, Result<wire::Reply, AskError>> {
+        async move { self.send_call(to, &call, within).await }.boxed()
+    }
+
+    async fn send_call(
         self: &Arc<Self>,
         to: Peer,
         call: &wire::Call,
@@ -250,7 +286,7 @@ impl Inner {
         if needed > 1 {
             if peer.protocol.load(Relaxed) < needed {
                 // A ping reveals the peer's protocol version, which an upgrade may have raised.
-                Box::pin(self.call(to, &wire::Call::Ping, within)).await?;
+                Box::pin(self.send_call(to, &wire::Call::Ping, within)).await?;
             }
             if (1..needed).contains(&peer.protocol.load(Relaxed)) {
                 // An older peer would treat the call as a protocol error and close the connection.
@@ -314,11 +350,14 @@ impl Inner {
         expected: Option<NodeId>,
     ) -> Result<Greeting, AskError> {
         let nobody = |kind| AskError { peer: expected, kind };
-        let (mut framed, id) = self.dial_tcp(address, expected).await.map_err(nobody)?;
+        if !self.starvation.admits(Lane::Greetings) {
+            return Err(nobody(AskErrorKind::Full));
+        }
+        let within = self.patient_connect_timeout();
+        let (mut framed, id) = self.dial_tcp(address, expected, within).await.map_err(nobody)?;
         let peer = self.peers.of(id);
         framed.belongs_to(&peer);
         peer.counters.connects.add(1);
-        let within = self.settings.connect_timeout;
         let exchange = async {
             self.auth.put_hello(&mut framed);
             framed.flush(within).await?;
@@ -426,6 +465,7 @@ impl Inner {
         let is_near = is_fetch && outbound.to.carrier == Carrier::Tcp;
         let took = if is_near { ack::without_near_delay(now - sent) } else { now - sent };
         peer.acks.lock().add(took);
+        peer.retries.lock().answered();
         let mut reported = peer.reported.lock();
         if !is_fetch || reported.is_none_or(|at| now - at >= ack::REPORT_EVERY) {
             *reported = Some(now);
@@ -483,12 +523,14 @@ impl Inner {
         checked.map(drop).map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))
     }
 
-    /// A deadline far below the time that a peer has to accept a request proves nothing about its health.
+    /// A deadline far below the time that a peer has to accept a request proves nothing about its health. Nor does any at
+    /// a starved node, where the reply may be waiting unread.
     fn timed_out(&self, peer: &PeerEntry, within: Duration) -> AskError {
-        if within >= self.settings.ack_timeout / 8 {
+        if within >= self.settings.ack_timeout / 8 && !self.starvation.is_starved() {
             return self.failed(peer, AskErrorKind::Silent);
         }
         peer.counters.failed(&AskErrorKind::Silent);
+        peer.retries.lock().failed();
         AskErrorKind::Silent.of(peer.id)
     }
 
@@ -498,6 +540,7 @@ impl Inner {
         if let AskErrorKind::NotAdmitted(why) = &kind {
             tracing::warn!(node = %peer.id, %why, "the handshake with a peer failed");
         }
+        peer.retries.lock().failed();
         self.senders.report(peer.id, Err(kind.clone()));
         *peer.reported.lock() = None;
         kind.of(peer.id)

@@ -107,6 +107,10 @@ impl Connections {
             .find_map(|shared| Some((shared, shared.places.clone().try_acquire_owned().ok()?)))
     }
 
+    pub(super) fn has_or_dials_one_for_calls(&self, address: SocketAddr) -> bool {
+        self.calls.get(address).is_some() || self.calls.dialling.try_lock().is_err()
+    }
+
     pub(super) fn close_idle(&self, idle_timeout: Duration) {
         for shared in self.fetches.get().into_iter().flatten().chain([&self.calls, &self.overflow]) {
             shared.close_if_idle(idle_timeout);
@@ -179,7 +183,8 @@ impl Inner {
         of: Use,
     ) -> Result<(Framed, bool), AskErrorKind> {
         let (shared, place) = peer.quic.place(of, self.fair_share()).ok_or(AskErrorKind::Full)?;
-        let within = self.settings.connect_timeout;
+        let within =
+            if of == Use::Call { self.patient_connect_timeout() } else { self.settings.connect_timeout };
         let opened = timeout(within, async {
             let (connection, is_fresh) = self.quic_connection(peer, shared, address).await?;
             match connection.open_bi().await {

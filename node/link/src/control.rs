@@ -8,11 +8,12 @@
 
 use std::{pin::pin, sync::atomic::Ordering::Relaxed};
 
+use starling_base::clock::next_tick;
 use starling_proto::wire::Call;
 use tokio::{
     runtime::{EnterGuard, Handle},
     sync::mpsc,
-    time::{sleep, timeout},
+    time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -51,7 +52,7 @@ impl Inner {
             let mut turn = pin!(run_on(&control.clients, async {}));
             let is_behind = timeout(turn_max, &mut turn).await.is_err();
             self.is_behind.store(is_behind, Relaxed);
-            if is_behind { turn.await } else { sleep(turn_max).await }
+            if is_behind { turn.await } else { next_tick(turn_max).await }
         }
     }
 

@@ -1,6 +1,6 @@
 //! Connecting over TCP.
 
-use std::{io, net::SocketAddr, sync::atomic::Ordering::Relaxed};
+use std::{io, net::SocketAddr, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use rustls_pki_types::ServerName;
 use socket2::SockRef;
@@ -53,10 +53,12 @@ impl Inner {
         address: SocketAddr,
         control: Option<&ControlPlane>,
     ) -> Result<Framed, AskErrorKind> {
-        let dialled = timeout(self.settings.connect_timeout, async {
+        let within =
+            if control.is_some() { self.patient_connect_timeout() } else { self.settings.connect_timeout };
+        let dialled = timeout(within, async {
             let dials = if control.is_some() { &peer.control_dials } else { &peer.dials };
             let _turn = dials.acquire().await;
-            self.dial_tcp(address, Some(peer.id)).await
+            self.dial_tcp(address, Some(peer.id), within).await
         });
         let (mut framed, _) = dialled.await.unwrap_or(Err(AskErrorKind::Connect))?;
         if let Some(control) = control {
@@ -72,8 +74,9 @@ impl Inner {
         &self,
         address: SocketAddr,
         expected: Option<NodeId>,
+        within: Duration,
     ) -> Result<(Framed, NodeId), AskErrorKind> {
-        let dialled = timeout(self.settings.connect_timeout, async {
+        let dialled = timeout(within, async {
             let stream = TcpStream::connect(address).await.map_err(|_| AskErrorKind::Connect)?;
             prepare(&stream);
             let stream = BufReader::with_capacity(READ_BYTES, stream);

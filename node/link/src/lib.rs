@@ -12,6 +12,8 @@
 //! | [`accept`] | inbound connections and their shutdown |
 //! | [`dial`], [`pool`], [`warm`] | new, idle and spare connections to peers over TCP |
 //! | [`control`] | the calls that must not wait behind clients |
+//! | [`starvation`] | fewer handshakes while the node is short of CPU |
+//! | [`retries`] | fewer calls to a peer that does not answer |
 //! | [`detour`] | calls through a third node, around a bad path |
 //! | [`fallback`] | the choice between TCP and QUIC for a fetch from another PoP |
 //! | [`quic`], [`connections`], [`window`] | the socket of QUIC; connections to peers over it, and their windows |
@@ -44,11 +46,13 @@ mod path;
 mod peers;
 mod pool;
 mod quic;
+mod retries;
 pub mod rpc;
 mod server;
 mod settings;
 mod slots;
 pub mod spread;
+mod starvation;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
@@ -74,7 +78,7 @@ use tokio::{
     net::TcpListener,
     sync::{Notify, mpsc, watch},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use caller::Caller;
 pub use client::{Answered, Body, PendingResponse};
@@ -111,6 +115,9 @@ struct Inner {
     control: Option<ControlPlane>,
     /// Whether the runtime of the clients is too slow for fetches.
     is_behind: AtomicBool,
+    starvation: starvation::Starvation,
+    /// The calls that go on although their callers have given up.
+    late_calls: TaskTracker,
     joins: Mutex<Option<mpsc::Sender<JoinConnection>>>,
     peers: Peers,
     detours: detour::Detours,
@@ -180,6 +187,8 @@ impl Link {
             senders,
             control: control.clone(),
             is_behind: AtomicBool::new(false),
+            starvation: starvation::Starvation::default(),
+            late_calls: TaskTracker::new(),
             joins: Mutex::default(),
             peers: Peers::new(limits, settings.requests_max),
             detours: detour::Detours::default(),

@@ -21,6 +21,7 @@ use super::{
     metrics::Counters,
     path::{Path, PathStats},
     pool::Pool,
+    retries::Retries,
     settings::Limits,
     slots::Slots,
     warm::Demand,
@@ -43,6 +44,7 @@ pub(super) struct PeerEntry {
     pub(super) acks: Mutex<AckTimes>,
     /// When a success was last reported, unless a failure has followed.
     pub(super) reported: Mutex<Option<tokio::time::Instant>>,
+    pub(super) retries: Mutex<Retries>,
     rate: Mutex<RateLimiter>,
     /// The protocol version of the latest outbound connection, or 0 before the first.
     pub(super) protocol: AtomicU8,
@@ -129,6 +131,7 @@ impl Peers {
             counters: Counters::default(),
             acks: Mutex::default(),
             reported: Mutex::default(),
+            retries: Mutex::default(),
             rate: Mutex::default(),
             protocol: AtomicU8::new(0),
             admitted_ms: AtomicU64::new(0),

@@ -3,11 +3,12 @@
 //! | peer | spare connections |
 //! | --- | --- |
 //! | one that this node has fetched from lately | as many as those fetches needed at once |
-//! | a shield of this node's region | enough for a first download |
+//! | a shield of this node's region | enough for a first download; in a large mesh only while this node fetches from other PoPs |
 //! | any other | none |
 //!
 //! A ping keeps a spare connection open at the peer and at firewalls on the way. After a failure, spares are opened one at a time,
-//! and each success allows one more at once. A peer that is short of CPU thus gets fewer handshakes, not more.
+//! and each success allows one more at once. A peer that is short of CPU thus gets fewer handshakes, not more. A node that
+//! is short of CPU itself opens none.
 
 use std::{
     cmp::Reverse,
@@ -96,6 +97,9 @@ impl Inner {
                     }
                 }
             }
+            if self.starvation.is_starved() {
+                continue;
+            }
             for target in &targets {
                 for _ in 0..target.missing() {
                     target.peer.warming.fetch_add(1, Relaxed);
@@ -129,6 +133,10 @@ impl Inner {
             }
         }
         wanted.sort_by_key(|(reason, ..)| Reverse(reason.demand.map(|demand| demand.latest)));
+
+        if !view.is_small() && wanted.iter().all(|(reason, ..)| reason.demand.is_none()) {
+            return Vec::new();
+        }
 
         let reasons = Vec::from_iter(wanted.iter().map(|(reason, ..)| *reason));
         let spares = spares(&reasons, self.fair_share().min(self.settings.requests_max));

@@ -76,7 +76,11 @@ impl Detour {
         let (mut loss, mut logged, mut round) = (Loss::default(), None, 0);
         loop {
             let view = relays.view();
-            if loss.is_bad() || self.pool.is_none() || self.state.receiver_count() > 0 {
+            let is_due = match self.target {
+                Target::Shield(_) => !relays.is_starved(),
+                Target::Origins { .. } => loss.is_bad() || self.state.receiver_count() > 0,
+            };
+            if is_due {
                 let probe = || reaches(&relays.parts.link, &view, &self.target, self.pool.as_ref());
                 let answers: [bool; 2] = tokio::join!(probe(), probe()).into();
                 answers.into_iter().for_each(|is_answered| loss.record(is_answered));

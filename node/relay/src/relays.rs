@@ -1,6 +1,14 @@
 //! The edge's peers and origins, with a relay where the direct path is bad.
 
-use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use arc_swap::ArcSwapOption;
 use futures_util::{
@@ -18,7 +26,7 @@ use starling_base::{
 };
 use starling_cache::{Accepted, Peers};
 use starling_edge::{Edge, Service};
-use starling_link::{AskError, AskErrorKind, Carrier, Incoming, Link, Peer};
+use starling_link::{AskError, AskErrorKind, Caller as _, Carrier, Incoming, Link, Peer};
 use starling_origin::{
     BoxError, FetchError, FetchErrorKind, Pool, ResponseBody,
     parsed::{Request, Response},
@@ -47,6 +55,8 @@ const DOUBT_AFTER: Duration = Duration::from_secs(1);
 const PROBES_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which shields are looked over, and the view with the relayed ones is renewed.
 const SCAN_EVERY: Duration = Duration::from_millis(250);
+/// In a large mesh, a node looks after the paths to shields for this long after a fetch.
+const IN_USE_FOR: Duration = Duration::from_secs(600);
 /// The limit of doubtful paths to shields, and of those to origins.
 const DETOURS_MAX: usize = 64;
 
@@ -67,6 +77,8 @@ pub(crate) struct Inner {
     pub parts: Parts,
     detours: RwLock<BTreeMap<Target, Arc<Detour>>>,
     with_relays: ArcSwapOption<View>,
+    /// Whether a fetch has left this PoP since the shields were last looked over.
+    has_fetched: AtomicBool,
     permits: Arc<Semaphore>,
     pub counters: Counters,
 }
@@ -85,8 +97,8 @@ counters! {
 impl Relays {
     pub fn start(parts: Parts) -> Self {
         let permits = Arc::new(Semaphore::new(parts.settings.fetches_max));
-        let (detours, with_relays, counters) = Default::default();
-        let this = Arc::new(Inner { parts, detours, with_relays, permits, counters });
+        let (detours, with_relays, has_fetched, counters) = Default::default();
+        let this = Arc::new(Inner { parts, detours, with_relays, has_fetched, permits, counters });
         if this.parts.settings.enabled {
             this.parts.tasks.keep_until("relays", &this.parts.stop, Arc::clone(&this).watch_shields());
         }
@@ -140,6 +152,7 @@ impl Peers for Relays {
         if to.carrier == Carrier::Tcp {
             return Peers::ask(&this.parts.link, to, fetch, facts);
         }
+        this.note_fetch();
         let Some((detour, relay)) = this.relay_to(&target) else {
             let this = Arc::clone(this);
             let doubt = move |error: &AskError| {
@@ -209,6 +222,7 @@ impl Inner {
         request: Box<Request>,
         is_cacheable: bool,
     ) -> Result<Response, FetchError> {
+        self.note_fetch();
         let head = request.head();
         let has_detours = !self.detours.read().is_empty();
         if let Some(relayed) = has_detours.then(|| self.relay_to(&Target::origins_of(service))).flatten() {
@@ -337,19 +351,35 @@ impl Inner {
         Some((detour, state))
     }
 
+    fn note_fetch(&self) {
+        // Threads only read it between two looks.
+        if !self.has_fetched.load(Relaxed) {
+            self.has_fetched.store(true, Relaxed);
+        }
+    }
+
+    /// A starved node loses probes on any path, and further ones would starve it more.
+    pub fn is_starved(&self) -> bool {
+        self.parts.link.is_starved()
+    }
+
     /// The edge skips a suspect shield, so no fetch would put its path in doubt.
     async fn watch_shields(self: Arc<Self>) {
-        let mut ticks = ticks(SCAN_EVERY);
+        let (mut ticks, mut fetched) = (ticks(SCAN_EVERY), None);
         loop {
-            ticks.tick().await;
+            let now = ticks.tick().await;
+            if self.has_fetched.swap(false, Relaxed) {
+                fetched = Some(now);
+            }
             let (view, shields) = (self.view(), Arc::clone(&self.parts.shields.borrow()));
             let is_suspect = |node: &NodeId| {
                 view.members.get(node).is_some_and(|member| member.status == Status::Suspect)
                     && !view.is_in_ring(node)
             };
             let all = shields.iter().flat_map(|(_, shields)| shields.ring.nodes()).map(|(node, _)| *node);
+            let is_in_use = view.is_small() || fetched.is_some_and(|at| now - at < IN_USE_FOR);
             // A relay needs a third PoP.
-            let suspects = all.filter(|node| view.pops.others.len() > 1 && is_suspect(node));
+            let suspects = all.filter(|node| is_in_use && view.pops.others.len() > 1 && is_suspect(node));
             let has_relay = |node: &NodeId| {
                 self.doubt(Target::Shield(*node), None).is_some_and(|(detour, _)| detour.relay().is_some())
             };

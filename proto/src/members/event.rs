@@ -51,6 +51,8 @@ pub enum Input {
     Expelled(NodeId),
     /// Time went by. At least once in every heartbeat.
     Tick,
+    /// This node has been short of CPU for this long, since the last tick.
+    Starved { for_ms: u64 },
     /// A neighbour reports that these nodes do not answer it.
     Silent(Vec<NodeId>),
     /// The roster of the catalog has changed.

@@ -73,6 +73,10 @@ use crate::{
 
 /// Nodes of other PoPs with a record of their own, at most.
 const MET_MAX: usize = 1_024;
+/// A starved node waits so many times as long for others. Their silence may be its own, and each suspicion costs probes.
+const STARVED_SLOWDOWN: u64 = 4;
+/// It saves work for so much longer, or it would starve again at once.
+const FRUGAL_MS: u64 = 20_000;
 
 /// The mesh as one node knows it.
 #[derive(Clone, Debug)]
@@ -84,6 +88,8 @@ pub struct Members {
     started_ms: UnixMs,
     /// The time of the last input.
     last_ms: UnixMs,
+    /// Until when this node saves work, because it was starved.
+    frugal_until_ms: UnixMs,
     /// The end of the initial ring discovery, set when the first neighbour appears.
     joining_until_ms: Option<UnixMs>,
     /// The nodes of the own PoP, without this one.
@@ -120,6 +126,7 @@ impl Members {
             place,
             started_ms: now,
             last_ms: now,
+            frugal_until_ms: 0,
             joining_until_ms: None,
             near: BTreeMap::new(),
             met: BTreeMap::new(),
@@ -172,6 +179,10 @@ impl Members {
             Input::Admitted(node) => self.expel(node, false, now, &mut outputs),
             Input::Expelled(node) => self.expel(node, true, now, &mut outputs),
             Input::Tick => self.tick(now, &mut outputs),
+            Input::Starved { for_ms } => {
+                self.frugal_until_ms = now + FRUGAL_MS;
+                self.overlook(for_ms - for_ms / STARVED_SLOWDOWN, now);
+            }
             Input::Silent(nodes) => self.on_silent(&nodes, now, &mut outputs),
             Input::Expected(roster) => (self.expected, self.has_changed) = (roster, true),
         }
@@ -283,16 +294,26 @@ impl Members {
         let now = now.max(self.last_ms);
         let passed_ms = now - std::mem::replace(&mut self.last_ms, now);
         if passed_ms > self.settings.heartbeat_ms.saturating_mul(3) {
-            let slept_ms = passed_ms - self.settings.heartbeat_ms;
-            for record in self.near.values_mut().chain(self.met.values_mut()) {
-                let later = |at_ms: UnixMs| at_ms.saturating_add(slept_ms).min(now);
-                (record.heard_ms, record.missed_ms) = (later(record.heard_ms), record.missed_ms.map(later));
-                record.trusted_ms = record.trusted_ms.map(later);
-            }
-            self.remote_pops.slept(slept_ms, now);
+            self.overlook(passed_ms - self.settings.heartbeat_ms, now);
             self.hasten_heartbeat();
         }
         now
+    }
+
+    /// Does not count so much of the time before `now` as the silence of others, since this node could not have heard them.
+    fn overlook(&mut self, deaf_ms: u64, now: UnixMs) {
+        let later = |at_ms: UnixMs| at_ms.saturating_add(deaf_ms).min(now);
+        for record in self.near.values_mut().chain(self.met.values_mut()).filter(|record| !record.is_out()) {
+            record.heard_ms = later(record.heard_ms);
+            record.missed_ms = record.missed_ms.map(later);
+            record.trusted_ms = record.trusted_ms.map(later);
+        }
+        self.remote_pops.slept(deaf_ms, now);
+    }
+
+    /// Whether this node was starved lately, in a mesh that is large enough for that to matter to others.
+    fn is_frugal(&self) -> bool {
+        self.following.has_delegates && self.last_ms < self.frugal_until_ms
     }
 
     fn update_ring(&mut self, now: UnixMs) {

@@ -5,7 +5,8 @@
 //! followers, and any node can answer, so the next one takes over without a loss.
 //!
 //! A follower listens itself for a while when the news is stale, or lacks a PoP that it knows to live. The next nodes by id do
-//! so first, and pass on what they hear, so that a whole PoP rarely has to.
+//! so first, and pass on what they hear, so that a whole PoP rarely has to. A starved node does not: late news is then
+//! likely to come from a lack of CPU, and listening costs more than anything else.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -89,7 +90,9 @@ impl Members {
         self.following.has_delegates = is_large && !self.expected.has_earlier_release;
         let could_follow = self.following.has_delegates && !self.is_speaker();
         self.following.since_ms = could_follow.then(|| self.following.since_ms.unwrap_or(now));
-        if self.following.since_ms.is_some_and(|since_ms| self.lacks_news(since_ms, now)) {
+        if self.is_frugal() {
+            self.following.listens_until_ms = 0;
+        } else if self.following.since_ms.is_some_and(|since_ms| self.lacks_news(since_ms, now)) {
             self.following.listens_until_ms = now + self.settings.remote_dead_after_ms();
         }
         self.following.is_following = could_follow && now >= self.following.listens_until_ms;

@@ -46,6 +46,8 @@ pub struct Member {
     pub rtt_us: Option<u32>,
 }
 
+const SMALL_MESH_MAX: usize = 32;
+
 /// The mesh as this node sees it now; published whenever it changes.
 #[derive(Clone, Debug)]
 pub struct View {
@@ -102,6 +104,12 @@ impl Member {
 }
 
 impl View {
+    /// Whether each node can afford to prepare for what may never happen. In a larger mesh such work adds up at the few nodes
+    /// that it concerns.
+    pub fn is_small(&self) -> bool {
+        self.members.len() <= SMALL_MESH_MAX
+    }
+
     /// Returns the node's name, or its id if it is unknown.
     pub fn name_of(&self, node: &NodeId) -> String {
         self.members.get(node).map_or_else(|| node.to_string(), |member| member.profile.name().to_owned())

@@ -22,6 +22,7 @@ use std::{
 
 use parking_lot::MutexGuard;
 use starling_base::{
+    clock::next_tick,
     metrics::{By, Collector, Scrape, expose},
     problem::Problem,
 };
@@ -176,7 +177,7 @@ impl Meter {
             }
             drop(services);
             refused = over_limit;
-            sleep(ENFORCE_EVERY).await;
+            next_tick(ENFORCE_EVERY).await;
         }
     }
 

@@ -278,7 +278,12 @@ impl Core {
 
     pub(super) fn start_health(&self, config: &Config, routes: Routes) -> ReadLocal {
         let queue_delay = QueueDelay::default();
-        self.tasks.keep("queue delay", &self.stop, queue_delay.clone().run(self.stop.child_token()));
+        let edge = self.edge.clone();
+        let work = move || {
+            let counters = edge.counters();
+            counters.requests() + counters.body_bytes() + counters.peers.body_bytes.get()
+        };
+        self.tasks.keep("queue delay", &self.stop, queue_delay.clone().run(work, self.stop.child_token()));
         let stats = NodeStats {
             edge: self.edge.clone(),
             store: self.store.clone(),

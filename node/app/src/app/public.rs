@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use starling_base::tasks::Tasks;
+use starling_base::{clock::next_tick, tasks::Tasks};
 use starling_proto::roster::Roster;
 use tokio::time::{Instant, sleep};
 
@@ -54,7 +54,7 @@ pub(super) fn start(core: &Core, config: &Config, listeners: &Listeners) {
                 Ok(()) = changes.changed() => {}
                 Ok(()) = started.changed() => {}
                 Ok(()) = catalog.changed() => {}
-                () = sleep(TICK) => {}
+                () = next_tick(TICK) => {}
             }
             let is_draining = *draining.borrow() || !*started.borrow();
             update(is_draining);

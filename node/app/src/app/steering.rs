@@ -9,7 +9,10 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use starling_analytics::Analytics;
 use starling_anycast::dns::{Cdn, CdnChooser, Names};
-use starling_base::{clock::ticks, tasks::Tasks};
+use starling_base::{
+    clock::{next_tick, ticks},
+    tasks::Tasks,
+};
 use starling_edge::Edge;
 use starling_steering::Driver;
 
@@ -27,7 +30,7 @@ pub(super) fn start(core: &Core, view: &ReadView, analytics: &Analytics, names: 
         // A slow query must not hold up a failover.
         let measure = async {
             loop {
-                tokio::time::sleep(MEASURE_EVERY).await;
+                next_tick(MEASURE_EVERY).await;
                 if *needs_speeds.lock() {
                     let measured = analytics.speeds().await;
                     *speeds.lock() = measured;

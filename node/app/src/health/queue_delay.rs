@@ -19,6 +19,8 @@ const EVERY: Duration = Duration::from_millis(20);
 /// The interval while the delay is below [`IDLE_NS`], so that an idle node wakes less often.
 const IDLE_EVERY: Duration = Duration::from_millis(250);
 const IDLE_NS: u64 = 250_000;
+/// A node that has sent nothing for this long is idle too. Its delay comes from a busy machine, to which it should add nothing.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// The smoothing window in samples, because a single sample may be an outlier.
 const SMOOTH: u64 = 16;
 
@@ -32,12 +34,18 @@ impl QueueDelay {
         self.0.load(Relaxed)
     }
 
-    /// Samples until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
+    /// Samples until `stop`. `work` is a number that grows while the node serves.
+    pub async fn run(self, work: impl Fn() -> u64, stop: CancellationToken) {
         let mut smoothed_ns = 0;
+        let (mut known_work, mut worked) = (work(), Instant::now());
         loop {
+            let present_work = work();
+            if present_work != known_work {
+                (known_work, worked) = (present_work, Instant::now());
+            }
+            let is_idle = smoothed_ns < IDLE_NS || worked.elapsed() > IDLE_AFTER;
             tokio::select! {
-                () = tokio::time::sleep(if smoothed_ns < IDLE_NS { IDLE_EVERY } else { EVERY }) => {}
+                () = tokio::time::sleep(if is_idle { IDLE_EVERY } else { EVERY }) => {}
                 () = stop.cancelled() => return,
             }
             let ready = Instant::now();

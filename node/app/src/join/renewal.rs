@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_base::{identity::problem_of_ticket, problem::Problem, tasks::spawn_blocking};
+use starling_base::{clock::next_tick, identity::problem_of_ticket, problem::Problem, tasks::spawn_blocking};
 use starling_proto::ticket::Ticket;
 
 use super::{Parts, Request, Standing, ask};
@@ -35,7 +35,7 @@ impl Standing {
             {
                 tracing::warn!("{problem}");
             }
-            tokio::time::sleep(Duration::from_millis((lifetime_ms / 16).clamp(TICK_MS.0, TICK_MS.1))).await;
+            next_tick(Duration::from_millis((lifetime_ms / 16).clamp(TICK_MS.0, TICK_MS.1))).await;
         }
     }
 

@@ -18,7 +18,8 @@ tokio::task_local! {
 
 /// Runs a node on `clients`, and its control plane on new threads.
 pub fn block_on<F: Future>(clients: &Runtime, node: F) -> io::Result<F::Output> {
-    let threads = (cores() / 8).clamp(2, 8);
+    // Each event would wake a second thread too, which has nothing to gain on two cores.
+    let threads = if cores() <= 2 { 1 } else { (cores() / 8).clamp(2, 8) };
     let control =
         Builder::new_multi_thread().worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()?;
     let output = clients.block_on(CONTROL.scope(control.handle().clone(), node));

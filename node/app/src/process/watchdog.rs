@@ -23,6 +23,7 @@ use std::{
 };
 
 use nix::libc::{self, c_long};
+use starling_base::clock::next_tick;
 use tokio::{runtime::Handle, task::JoinSet};
 
 /// The sampling interval.
@@ -71,7 +72,7 @@ impl Watchdog {
         let beating = Arc::clone(&beats);
         let beat = async move {
             loop {
-                tokio::time::sleep(every / 4).await;
+                next_tick(every / 4).await;
                 beating.fetch_add(1, Relaxed);
             }
         };

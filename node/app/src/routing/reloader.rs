@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use starling_anycast::{self as anycast, DrainScope, Routes, bgp::Bgp, dns};
+use starling_base::clock::next_tick;
 use starling_proto::{
     members::View,
     purge::Catalog,
@@ -137,7 +138,7 @@ impl Reloader {
 
     pub(super) async fn follow(self) {
         loop {
-            tokio::time::sleep(TICK).await;
+            next_tick(TICK).await;
             self.refresh().await;
         }
     }

@@ -84,6 +84,11 @@ impl ConnectionLimiter {
     pub fn is_over_half_full(&self) -> bool {
         self.0.total.load(SeqCst) > self.0.limits.total / 2
     }
+
+    /// The connections that hold a permit.
+    pub fn count(&self) -> usize {
+        self.0.total.load(SeqCst)
+    }
 }
 
 impl Inner {

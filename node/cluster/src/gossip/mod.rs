@@ -66,9 +66,6 @@ pub use self::{settings::Settings, task::Task};
 
 /// The most nodes probed at once on behalf of [`Gossip::seek`].
 const MISSED_MAX: usize = 64;
-/// A larger mesh lets changes of its roster wait for the next tick, and renews its greeting once a second. Else each node that
-/// joins would cost every other a view and a greeting.
-const SMALL_MESH_MAX: usize = 64;
 
 /// The node's own state, sampled at every heartbeat.
 #[derive(Clone, Debug, Default)]
@@ -160,7 +157,7 @@ struct Requests {
     /// An address to replace the current one.
     advertised: Mutex<Option<std::net::IpAddr>>,
     roster: Mutex<Option<Arc<Roster>>>,
-    /// Carries the requests for news.
+    /// Carries the requests for news, and knows whether the node is starved.
     link: OnceLock<Arc<dyn Caller>>,
     /// Wakes the task for a request that should not wait for its next tick.
     urgent: Notify,
@@ -226,7 +223,8 @@ impl Gossip {
 
     /// Sets the nodes that are expected, and those that are revoked.
     pub fn expect(&self, roster: Arc<Roster>) {
-        let is_urgent = roster.nodes.len() <= SMALL_MESH_MAX;
+        // In a large mesh, each node that joins would cost every other a view.
+        let is_urgent = self.view().borrow().is_small();
         *self.requests.roster.lock() = Some(roster);
         if is_urgent {
             self.requests.urgent.notify_one();

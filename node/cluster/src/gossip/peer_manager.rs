@@ -16,6 +16,10 @@ use starling_proto::{Backoff, NodeId, UnixMs};
 
 const RETRY: Backoff = Backoff::from_millis(100, 2_000);
 
+/// So many peers are greeted or dialled at once. A new node thus learns the size of the mesh from its first greetings, before it
+/// has connected to other PoPs that its delegates speak to.
+const BUSY_MAX: usize = 6;
+
 /// A connection that ended sooner was refused by the other side.
 const REFUSED_WITHIN_MS: u64 = 1_000;
 
@@ -37,6 +41,8 @@ pub(super) struct PeerManager {
 struct Peer {
     /// The peer's address; `None` if no connection is wanted.
     wanted: Option<SocketAddr>,
+    /// Its place among the wanted peers; the lowest comes first.
+    rank: usize,
     /// A greeting or dial is in progress.
     is_busy: bool,
     /// Greetings were exchanged since the last disconnect.
@@ -61,7 +67,7 @@ impl PeerManager {
         Self { me, grace_ms, peers: HashMap::new() }
     }
 
-    /// Replaces the set of wanted peers. Connected peers stay.
+    /// Replaces the wanted peers, of which the most wanted comes first. Connected peers stay.
     pub fn want(&mut self, wanted: &[(NodeId, SocketAddr)], now: UnixMs) {
         let all: HashSet<_> = wanted.iter().map(|(node, _)| *node).collect();
         for (node, peer) in &mut self.peers {
@@ -69,8 +75,9 @@ impl PeerManager {
                 peer.wanted = None;
             }
         }
-        for (node, address) in wanted {
+        for (rank, (node, address)) in wanted.iter().enumerate() {
             let peer = self.peers.entry(*node).or_default();
+            peer.rank = rank;
             if peer.wanted.replace(*address) != Some(*address) {
                 peer.failures = 0;
                 peer.next_ms = now + if self.me < *node { 0 } else { self.grace_ms };
@@ -81,19 +88,18 @@ impl PeerManager {
 
     /// Returns up to `room` due steps. Each peer is busy until its outcome is reported.
     pub fn due(&mut self, room: usize, now: UnixMs) -> Vec<Step> {
-        let mut due = Vec::new();
-        for (node, peer) in &mut self.peers {
-            let Some(address) = peer.wanted else { continue };
-            if due.len() >= room {
-                break;
-            }
-            if peer.is_busy || peer.connected_ms.is_some() || now < peer.next_ms {
-                continue;
-            }
+        let room = room.min(BUSY_MAX.saturating_sub(self.peers.values().filter(|peer| peer.is_busy).count()));
+        let is_due = |peer: &Peer| !peer.is_busy && peer.connected_ms.is_none() && now >= peer.next_ms;
+        let due = self.peers.iter_mut().filter(|(_, peer)| is_due(peer));
+        let mut due = Vec::from_iter(due.filter_map(|(node, peer)| Some((*node, peer.wanted?, peer))));
+        // Peers that cannot be reached must not keep the others waiting.
+        due.sort_unstable_by_key(|(node, _, peer)| (!peer.is_greeted, peer.failures, peer.rank, *node));
+
+        let begin = |(node, address, peer): (NodeId, SocketAddr, &mut Peer)| {
             peer.is_busy = true;
-            due.push(if peer.is_greeted { Step::Dial(*node, address) } else { Step::Greet(*node, address) });
-        }
-        due
+            if peer.is_greeted { Step::Dial(node, address) } else { Step::Greet(node, address) }
+        };
+        due.into_iter().take(room).map(begin).collect()
     }
 
     /// It greeted, or answered a greeting: it knows this node.
@@ -181,6 +187,20 @@ mod tests {
         let mut high = PeerManager::new(node(2), 300);
         high.want(&[wanted(1)], 0);
         assert_eq!(steps(&mut high, 1_000), [(300, Step::Greet(node(1), wanted(1).1))]);
+    }
+
+    #[test]
+    fn the_most_wanted_come_first_and_unreachable_ones_make_room() {
+        let mut peers = PeerManager::new(node(1), 300);
+        peers.want(&Vec::from_iter((2..=20).rev().map(wanted)), 0);
+        let greetings = |numbers: [u8; BUSY_MAX]| numbers.map(|n| Step::Greet(node(n), wanted(n).1));
+        assert_eq!(peers.due(99, 0), greetings([20, 19, 18, 17, 16, 15]));
+        assert_eq!(peers.due(99, 1_000), []);
+
+        for n in 15..=20 {
+            peers.failed(node(n), 2_000);
+        }
+        assert_eq!(peers.due(99, 9_000), greetings([14, 13, 12, 11, 10, 9]));
     }
 
     #[test]

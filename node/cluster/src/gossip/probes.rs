@@ -16,6 +16,8 @@ use super::{Probe, VerifiedHello, seeds};
 const UNDER_WAY_MAX: usize = 128;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The link ends a greeting much earlier, unless this node is starved.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The other delegate can still be asked before the news is stale.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -84,7 +86,7 @@ impl Probes {
         };
         let (reply, replied) = oneshot::channel::<Result<VerifiedHello, String>>();
         let done = async move {
-            let peer_hello = match tokio::time::timeout(TIMEOUT, replied).await {
+            let peer_hello = match tokio::time::timeout(GREETING_TIMEOUT, replied).await {
                 Ok(Ok(peer_hello)) => peer_hello.map(Box::new),
                 Ok(Err(_)) => Err("the link is closed".to_owned()),
                 Err(_) => Err("the request timed out".to_owned()),

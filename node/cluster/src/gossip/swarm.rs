@@ -33,8 +33,8 @@ const CONNECTIONS_PER_PEER_MAX: u32 = 4;
 /// Pending handshakes in each direction. This bounds the state that unauthenticated peers can cause.
 const HANDSHAKES_MAX: u32 = 1_024;
 
-/// A handshake that takes longer is given up.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A handshake that takes longer is given up. Between starved nodes one takes seconds, and a repetition no less.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The overhead of a gossipsub message: author, signature, topic and sequence number.
 const ENVELOPE_BYTES_MAX: usize = 4 << 10;
@@ -178,6 +178,9 @@ fn config(heartbeat_ms: u64, world: &IdentTopic) -> Result<gossipsub::Config, St
         .mesh_n_low_for_topic(2, world.hash())
         .mesh_n_for_topic(3, world.hash())
         .mesh_n_high_for_topic(5, world.hash())
+        // Each heartbeat offers the ids of recent messages to so many further peers, in a packet for each.
+        .gossip_lazy(2)
+        .gossip_factor(0.1)
         .heartbeat_initial_delay(Duration::from_millis(heartbeat_ms / 2))
         .heartbeat_interval(Duration::from_millis(heartbeat_ms))
         .duplicate_cache_time(Duration::from_secs(60))

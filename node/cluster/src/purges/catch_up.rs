@@ -3,6 +3,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use futures_util::future::join_all;
+use starling_base::clock::next_tick;
 use starling_link::{Incoming, Peer, rpc};
 use starling_proto::{
     NodeId,
@@ -38,8 +39,9 @@ impl Replication {
     /// voters of all regions: the leaders are among them, and each pull says what the node has.
     pub(super) async fn pull_while_unreached(self) {
         loop {
-            if self.group.unreached_by().is_empty() {
-                sleep(LOOK_EVERY).await;
+            // A starved node also misses pings, and pulls would starve it further.
+            if self.group.unreached_by().is_empty() || self.link.is_starved() {
+                next_tick(LOOK_EVERY).await;
                 continue;
             }
             let (view, roster) = (self.view.borrow().clone(), self.roster.borrow().clone());

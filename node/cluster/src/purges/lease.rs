@@ -24,7 +24,7 @@ use starling_link::{
     rpc::{self, Rpc},
 };
 use starling_proto::{
-    NodeId,
+    Backoff, NodeId,
     fence::{Fence, named},
     members::{Member, Status, View},
     purge::{Region, Stamp, Version},
@@ -48,6 +48,10 @@ const SEEK_EVERY: Duration = Duration::from_millis(250);
 const CALL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// The limit of nodes to try per region, in sequence.
 const ASKED_MAX: usize = 3;
+/// So many nodes of a region take turns in that, and all voters are among them. Each costs a connection.
+const CANDIDATES_MAX: usize = 9;
+/// After a region has failed a node beside a delegate, the node leaves it to the delegate for so long.
+const LEAVE_TO_DELEGATE: Backoff = Backoff::from_millis(2_000, 10_000);
 
 /// Requests heads and leases.
 pub trait Heads: Send + Sync + 'static {
@@ -80,8 +84,16 @@ struct Inner {
     fence: Mutex<Fence>,
     /// The rotation of each region's candidates. Each failure advances it by one.
     failed: Mutex<BTreeMap<Region, usize>>,
+    /// The regions that this node has not reached in its last tries.
+    unreached: Mutex<BTreeMap<Region, Unreached>>,
     until_ms: AtomicU64,
     has_resigned: AtomicBool,
+}
+
+#[derive(Default)]
+struct Unreached {
+    tries: u32,
+    next_ms: u64,
 }
 
 impl Leases {
@@ -91,6 +103,7 @@ impl Leases {
             parts,
             fence: Mutex::default(),
             failed: Mutex::default(),
+            unreached: Mutex::default(),
             until_ms: AtomicU64::default(),
             has_resigned: AtomicBool::default(),
         }))
@@ -173,9 +186,13 @@ impl Leases {
     /// The interval between the starts of two rounds.
     fn pause(&self) -> Duration {
         let every = self.0.parts.fence / RENEWALS;
-        // Only the delegate retries an unreachable region quickly.
+        // Only the delegate retries an unreachable region quickly, and a large mesh has too many delegates even for that.
         let is_delegate = self.delegate().is_none();
-        let soonest = if is_delegate { SEEK_EVERY.min(every) } else { every / 2 };
+        let soonest = if is_delegate && self.0.parts.view.borrow().is_small() {
+            SEEK_EVERY.min(every)
+        } else {
+            every / 2
+        };
         match Duration::from_millis(self.remaining_ms()) {
             Duration::ZERO if is_delegate => soonest,
             Duration::ZERO => every,
@@ -184,7 +201,7 @@ impl Leases {
     }
 
     async fn renew(&self, heads: &dyn Heads) {
-        let Parts { clock, fence, .. } = &self.0.parts;
+        let Parts { clock, fence, view, .. } = &self.0.parts;
         // This allows two timeouts per region, and ends the round well before any other lease expires.
         let timeout = (*fence / (2 * RENEWALS)).clamp(CALL_TIMEOUT.0, CALL_TIMEOUT.1);
         let mut ends_within = *fence / 2;
@@ -198,17 +215,45 @@ impl Leases {
             // The delegate renews at half of the lease period, or one round later.
             ends_within = *fence / RENEWALS;
         }
-        let due = self.due(ends_within);
+        let mut due = self.due(ends_within);
         if due.is_empty() && by_delegate {
             self.0.parts.counters.by_delegate.increment();
         }
+        if by_delegate {
+            self.leave_to_delegate(&mut due);
+        }
+        let asked_max = if by_delegate && !view.borrow().is_small() { 1 } else { ASKED_MAX };
         join_all(due.into_iter().map(|region| async move {
-            let asked = self.renew_one(heads, region, timeout);
-            if !tokio::time::timeout(2 * timeout, asked).await.unwrap_or(false) {
-                self.0.parts.counters.unanswered.increment();
-            }
+            let asked = self.renew_one(heads, region.clone(), asked_max, timeout);
+            let is_renewed = tokio::time::timeout(2 * timeout, asked).await.unwrap_or(false);
+            self.note_try(region, is_renewed);
         }))
         .await;
+    }
+
+    /// Drops the regions that have no group yet, or have just failed this node too. Every node of the mesh would keep calling them.
+    fn leave_to_delegate(&self, due: &mut Vec<Region>) {
+        let Parts { clock, roster, .. } = &self.0.parts;
+        let roster = Arc::clone(&roster.borrow());
+        let mut unreached = self.0.unreached.lock();
+        unreached.retain(|region, _| due.contains(region));
+        due.retain(|region| {
+            !roster.voters_of(region).is_empty()
+                && unreached.get(region).is_none_or(|last| last.next_ms <= clock.up_ms())
+        });
+    }
+
+    fn note_try(&self, region: Region, is_renewed: bool) {
+        let Parts { clock, counters, .. } = &self.0.parts;
+        let mut unreached = self.0.unreached.lock();
+        if is_renewed {
+            unreached.remove(&region);
+            return;
+        }
+        counters.unanswered.increment();
+        let last = unreached.entry(region).or_default();
+        last.next_ms = clock.up_ms() + LEAVE_TO_DELEGATE.after_ms(last.tries);
+        last.tries = last.tries.saturating_add(1);
     }
 
     /// The regions on which there is no lease, or one that ends within this time.
@@ -223,7 +268,13 @@ impl Leases {
     }
 
     /// Requests one region's head, and returns whether that succeeded.
-    async fn renew_one(&self, heads: &dyn Heads, region: Region, timeout: Duration) -> bool {
+    async fn renew_one(
+        &self,
+        heads: &dyn Heads,
+        region: Region,
+        asked_max: usize,
+        timeout: Duration,
+    ) -> bool {
         let Parts { clock, view, region: own, fence, .. } = &self.0.parts;
         if region == *own {
             let asked_ms = clock.up_ms();
@@ -240,11 +291,12 @@ impl Leases {
         // In its own region only the leader answers a node, and a pure cache knows no leader.
         let voters = self.0.parts.roster.borrow().voters_of(&region).to_vec();
         nodes.sort_by_key(|node| !voters.contains(node));
+        nodes.truncate(CANDIDATES_MAX);
         // The nearest nodes may all be partitioned from their region, so failed nodes go last.
         let failed = self.0.failed.lock().get(&region).copied().unwrap_or_default();
         let count = nodes.len();
         nodes.rotate_left(failed % count);
-        for node in nodes.into_iter().take(ASKED_MAX) {
+        for node in nodes.into_iter().take(asked_max) {
             let asked_ms = clock.up_ms();
             // A node can grant leases only for its own region.
             if let Some(lease) = heads.of(node, timeout).await.filter(|lease| lease.region == region) {

@@ -61,6 +61,13 @@ impl Member {
         if !is_ready || ids.first() != Some(&me) {
             return;
         }
+        // In a region with more nodes than its group takes, this node may stay outside. One answer then spares it asking all.
+        if let Some(other) = self.another(0, 0).filter(|other| ids.contains(other))
+            && self.state(other).await.is_some_and(|state| state.group_id.is_some())
+        {
+            *self.ungrouped_since.lock() = Some(Instant::now());
+            return;
+        }
         let Some(states) = self.states(&ids).await else { return };
         if states.iter().any(|state| state.group_id.is_some()) {
             *self.ungrouped_since.lock() = Some(Instant::now());

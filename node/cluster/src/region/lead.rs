@@ -13,6 +13,7 @@ use std::{
 
 use futures_util::future::join_all;
 use openraft::ChangeMembers;
+use rand::seq::IteratorRandom;
 use starling_base::simulation::{RareBranch, hosted, reach};
 use starling_proto::{
     NodeId,
@@ -38,6 +39,8 @@ const RELEASE_AFTER: Duration = Duration::from_secs(60);
 const LAG_MAX: u64 = 64;
 /// A node without a leader queries its peers at this interval.
 const ASK_EVERY: Duration = Duration::from_secs(2);
+/// It picks so many of them at random each time.
+const ASKED_MAX: usize = 8;
 
 /// The state between ticks, in any role.
 #[derive(Default)]
@@ -273,7 +276,8 @@ impl Member {
             return;
         }
         leading.asked = Some(Instant::now());
-        for (id, _) in self.live() {
+        let asked = self.live().into_iter().map(|(id, _)| id).choose_multiple(&mut rand::rng(), ASKED_MAX);
+        for id in asked {
             if let Some(group_id) = self.state(id).await.and_then(|state| state.group_id) {
                 self.observe_group(group_id);
             }

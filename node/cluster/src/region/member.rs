@@ -371,7 +371,13 @@ impl Member {
         machine.refill().await?;
         self.is_lost.store(self.is_rolled_back_alone(&machine, &disk).await?, Relaxed);
         let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
-        let network = Network { wire, disk: Arc::clone(&disk), superseded };
+        let network = Network {
+            wire,
+            disk: Arc::clone(&disk),
+            superseded,
+            status: self.status.subscribe(),
+            learner_pause: self.settings.election * 2 / 5,
+        };
         let config = Arc::new(self.config().validate().map_err(io::Error::other)?);
         let log =
             LogStore { disk: Arc::clone(&disk), me: self.settings.me, sync_limit: self.settings.election };

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join;
 use openraft::{
+    Vote,
     error::{InstallSnapshotError, NetworkError, RPCError, RaftError, Unreachable},
     network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory},
     raft::{
@@ -15,9 +16,10 @@ use starling_proto::NodeId;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
+    GroupStatus,
     disk::Disk,
     pieces::{Outgoing, PieceSizer},
-    types::{MemberInfo, Types},
+    types::{LogId, MemberInfo, Types},
     wire::{Lost, Request, Response, Wire, ask},
 };
 
@@ -25,6 +27,8 @@ use super::{
 const PAUSE: Duration = Duration::from_millis(200);
 /// A vote is on two disks before it is answered.
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// With more learners than this, they get only the heartbeats that they need to know their leader.
+const FEW_LEARNERS: usize = 4;
 
 type Failed<E = RaftError<NodeId>> = RPCError<NodeId, MemberInfo, E>;
 
@@ -34,6 +38,9 @@ pub(super) struct Network {
     pub disk: Arc<Disk>,
     /// The id of a superseding group that a peer reported.
     pub superseded: watch::Sender<u64>,
+    pub status: watch::Receiver<GroupStatus>,
+    /// The time for which one of many learners need not hear the same again.
+    pub learner_pause: Duration,
 }
 
 /// Raft's client for one member.
@@ -44,6 +51,18 @@ pub(super) struct PeerClient {
     outgoing: Option<Outgoing>,
     /// Sends the next message unsplit, because older releases refuse pieces.
     goes_whole: bool,
+    status: watch::Receiver<GroupStatus>,
+    learner_pause: Duration,
+    /// The last heartbeat and when it was sent, if the member has accepted it and nothing else has followed.
+    accepted: Option<(Heartbeat, Instant)>,
+}
+
+/// All that a heartbeat says.
+#[derive(PartialEq)]
+struct Heartbeat {
+    vote: Vote<NodeId>,
+    last: Option<LogId>,
+    committed: Option<LogId>,
 }
 
 /// Sends requests to one member.
@@ -65,7 +84,15 @@ impl RaftNetworkFactory<Types> for Network {
         let disk = Arc::clone(&self.disk);
         let channel =
             Channel { to, group_id: member_info.group_id, epoch: member_info.epoch, wire, disk, superseded };
-        PeerClient { channel, sizer: PieceSizer::default(), outgoing: None, goes_whole: false }
+        PeerClient {
+            channel,
+            sizer: PieceSizer::default(),
+            outgoing: None,
+            goes_whole: false,
+            status: self.status.clone(),
+            learner_pause: self.learner_pause,
+            accepted: None,
+        }
     }
 }
 
@@ -100,6 +127,33 @@ impl Channel {
 }
 
 impl PeerClient {
+    /// No quorum counts a learner, so Raft may as well get the answer that the same heartbeat has just had.
+    async fn beat(
+        &mut self,
+        rpc: AppendEntriesRequest<Types>,
+        limit: Duration,
+    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
+        let heartbeat = Heartbeat { vote: rpc.vote, last: rpc.prev_log_id, committed: rpc.leader_commit };
+        let is_repeated = self
+            .accepted
+            .as_ref()
+            .is_some_and(|(last, sent)| *last == heartbeat && sent.elapsed() < self.learner_pause);
+        if is_repeated && self.is_one_of_many_learners() {
+            return Ok(AppendEntriesResponse::Success);
+        }
+
+        self.accepted = None;
+        let sent = Instant::now();
+        let response = self.channel.append(rpc, limit).await?;
+        self.accepted = matches!(response, AppendEntriesResponse::Success).then_some((heartbeat, sent));
+        Ok(response)
+    }
+
+    fn is_one_of_many_learners(&self) -> bool {
+        let learners = &self.status.borrow().learners;
+        learners.len() > FEW_LEARNERS && learners.contains(&self.channel.to)
+    }
+
     /// Sends pieces for half of the timeout, along with heartbeats. Raft calls again until the message that refers to
     /// the pieces has been answered.
     async fn append_in_pieces(
@@ -107,7 +161,7 @@ impl PeerClient {
         mut rpc: AppendEntriesRequest<Types>,
         limit: Duration,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        let Self { channel, sizer, outgoing, goes_whole } = self;
+        let Self { channel, sizer, outgoing, goes_whole, .. } = self;
         let wanted = rpc.entries.pop().map(|last| last.log_id);
         rpc.entries.clear();
         let Some(sent) = outgoing else { return channel.append(rpc, limit).await };
@@ -164,8 +218,9 @@ impl RaftNetwork<Types> for PeerClient {
         let limit = option.hard_ttl();
         rpc.leader_commit = self.channel.disk.syncing.visible(rpc.leader_commit);
         if rpc.entries.is_empty() {
-            return self.channel.append(rpc, limit).await;
+            return self.beat(rpc, limit).await;
         }
+        self.accepted = None;
         if !self.outgoing.as_ref().is_some_and(|outgoing| outgoing.begins(&rpc.entries)) {
             self.outgoing = Outgoing::new(&rpc.entries).map_err(unreachable)?;
         }

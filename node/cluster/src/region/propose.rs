@@ -40,6 +40,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// The bounds of the timeout for a forwarded attempt.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 const ATTEMPT_MAX: Duration = Duration::from_secs(3);
+/// So many nodes take turns at being asked for the leader. All voters are among them, and each costs a connection.
+const ASKED_MAX: usize = 9;
 
 enum Attempt {
     Done(Committed),
@@ -229,6 +231,7 @@ impl Member {
         let first = usize::try_from(key % voting.max(1) as u128).unwrap_or_default();
         others[..voting].rotate_left(first);
         others.splice(voting..voting, suspects);
+        others.truncate(ASKED_MAX);
         others.get(attempts.checked_rem(others.len())?).copied()
     }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_base::{
+    clock::next_tick,
     problem::Problem,
     records::CommitError,
     simulation::{RareBranch, reach},
@@ -14,7 +15,6 @@ use starling_proto::{
     purge::{Region, Version, kinds::LAGGING},
     roster::Lagging,
 };
-use tokio::time::sleep;
 
 use super::{Parts, RosterManager, TICK, problems::NODE_LAGGING};
 
@@ -34,7 +34,7 @@ impl RosterManager {
         let mut awaited = Awaited::new();
         let mut unwritten_ticks = 0;
         loop {
-            sleep(TICK).await;
+            next_tick(TICK).await;
             unwritten_ticks = if replication.logs().has_unwritten() { unwritten_ticks + 1 } else { 0 };
             let mut changes = self.judge_others(&mut awaited, ticks_max);
             let is_unwritten = unwritten_ticks > ticks_max;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_base::records::CommitError;
 use starling_proto::{
-    NodeId,
+    Backoff, NodeId,
     members::{Status, View},
     purge::{Mode, Purge, Selector},
     roster::{Expected, NODE, RETIRED, RULES_LEVEL, Roster},
@@ -15,6 +15,8 @@ use super::{Parts, RosterManager, TICK, has_live_node};
 
 /// The interval until the node is enrolled.
 const FIRST_TICK: Duration = Duration::from_millis(100);
+/// The longest pause after failed changes. All nodes of a new mesh enrol at once.
+const RETRY_MAX: Duration = Duration::from_secs(8);
 /// A dead pure cache leaves the roster this long after its leases have expired.
 const CACHE_ABSENT_MAX: Duration = Duration::from_secs(30);
 
@@ -23,6 +25,7 @@ impl RosterManager {
         let replication = &self.0.parts.replication;
         // The roster with which the previous round began, which the view has followed since.
         let mut settled = (self.roster(), Instant::now());
+        let mut retry = Backoff::new(TICK, RETRY_MAX);
         loop {
             let is_enrolled = self.roster().nodes.contains_key(&self.view().me);
             sleep(if is_enrolled { TICK } else { FIRST_TICK }).await;
@@ -36,9 +39,12 @@ impl RosterManager {
                 let earlier = std::mem::replace(&mut settled, (self.roster(), Instant::now())).0;
                 changed = changed.and(self.update_others(&earlier).await);
             }
-            if let Err(error) = changed {
-                tracing::debug!(%error, "the roster was not changed");
-                sleep(TICK).await;
+            match changed {
+                Ok(()) => retry.reset(),
+                Err(error) => {
+                    tracing::debug!(%error, "the roster was not changed");
+                    sleep(retry.advance()).await;
+                }
             }
         }
     }

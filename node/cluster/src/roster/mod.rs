@@ -22,16 +22,13 @@ mod shields;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use starling_base::records::Records;
+use starling_base::{clock::next_tick, records::Records};
 use starling_proto::{
     NodeId,
     members::{Status, View},
     roster::{Public, Roster},
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::Instant};
 
 pub use self::{
     commands::{CommandError, RegionReport, RegionState},
@@ -94,7 +91,7 @@ impl RosterManager {
                 self.note_absences();
                 self.0.parts.replication.acks.set_lagging(self.lagging(&self.view()).into_keys().collect());
                 self.find_problems().await;
-                sleep(TICK).await;
+                next_tick(TICK).await;
             }
         };
         tokio::join!(

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use starling_base::{
+    clock::next_tick,
     records::CommitError,
     simulation::{InjectedBug, RareBranch, has_bug, reach},
 };
@@ -20,7 +21,7 @@ impl RosterManager {
         // The epochs and the catalog with which there were no orphans.
         let mut settled = (Vec::new(), Arc::<Catalog>::default());
         while !has_bug(InjectedBug::OrphansAreDropped) {
-            sleep(TICK).await;
+            next_tick(TICK).await;
             let (epochs, catalog) = (
                 Vec::from_iter(replication.logs().stamp().iter().map(|(_, at)| at.epoch)),
                 records.catalog(),

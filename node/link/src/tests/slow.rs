@@ -52,6 +52,22 @@ async fn a_stalled_reader_blocks_neither_calls_nor_other_fetches() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_that_answers_too_late_gets_no_new_connection_for_that() {
+    for carrier in BOTH {
+        let (client, mut server) = (Node::start().await, Node::start().await);
+        let to = server.peer(carrier);
+        for _ in 0..5 {
+            let failed = client.link.call(to, wire::Call::Head, Duration::from_millis(1)).await;
+            assert_eq!(failed.map_err(|error| error.kind), Err(AskErrorKind::Silent));
+            let IncomingCall { reply, .. } = soon(server.events.calls.recv()).await.expect("a call");
+            reply.send(wire::Reply::Head(None)).expect("it waits");
+            eventually(|| client.link.0.late_calls.is_empty()).await;
+        }
+        assert_eq!(client.entry_of(&server).counters.connects.get(), 1, "{carrier:?}");
+    }
+}
+
 /// The longest reply, in one piece.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_longest_calls_and_replies_arrive() {

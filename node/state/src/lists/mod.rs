@@ -35,6 +35,7 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::{
+    clock::next_tick,
     clock::unix_ms,
     records::{CommitError, Follower, Records, Retries},
     tasks::spawn_blocking,
@@ -358,7 +359,7 @@ impl Lists {
                     committed.err().map(|error| format!("a limit cannot add to the list {name}: {error}"));
                 self.note(Subject::Bans, problem);
             }
-            sleep(BANS_EVERY).await;
+            next_tick(BANS_EVERY).await;
         }
     }
 

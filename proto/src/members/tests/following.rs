@@ -76,6 +76,22 @@ fn a_follower_without_news_listens_before_it_would_suspect_anybody_and_follows_a
 }
 
 #[test]
+fn a_starved_follower_stops_listening_and_is_slow_to_begin_again() {
+    let mut pop = Pop::new();
+    pop.passes(10, &nodes_of_par(9));
+    pop.is_answering = false;
+    pop.passes(6, &nodes_of_par(9));
+    let mut states = vec![(pop.follower.members.is_following(), pop.follower.members.summary_pause_ms())];
+
+    pop.follower.feed(Input::Starved { for_ms: 250 });
+    for seconds in [19, 2] {
+        pop.passes(seconds, &nodes_of_par(9));
+        states.push((pop.follower.members.is_following(), pop.follower.members.summary_pause_ms()));
+    }
+    assert_eq!(states, [(false, 2_000), (true, 4_000), (false, 2_000)]);
+}
+
+#[test]
 fn a_new_delegate_keeps_the_nodes_of_a_pop_until_it_gets_their_roster() {
     let mut pop = Pop::new();
     pop.passes(10, &nodes_of_par(9));

@@ -275,6 +275,21 @@ fn a_sleeper_holds_its_own_sleep_against_nobody() {
 }
 
 #[test]
+fn a_starved_node_waits_four_times_as_long_for_a_silent_one() {
+    let mut fixture = Fixture::among(&[1, 2]);
+    let mut status_after = |seconds: u64| {
+        for _ in 0..2 * seconds {
+            fixture.now += 500;
+            fixture.feed(Input::Starved { for_ms: 500 });
+            fixture.receives_heartbeat(2);
+            fixture.feed(Input::Tick);
+        }
+        fixture.status(1)
+    };
+    assert_eq!([7, 16, 2].map(&mut status_after), [Status::Alive, Status::Suspect, Status::Dead].map(Some));
+}
+
+#[test]
 fn a_node_known_only_from_a_roster_is_greeted_and_in_the_ring_until_it_stays_silent() {
     let mut fixture = Fixture::among(&[1]);
     let advertised = [

@@ -10,7 +10,7 @@ pub(super) const COMPARISONS_MAX: usize = 4;
 /// Returned nodes queued for immediate comparison. Others wait for their turn, or until they are ahead.
 pub(super) const RETURNED_MAX: usize = 4;
 /// A node has this many partners in its PoP, and as many elsewhere. Each has its turn before its idle connection closes.
-pub(super) const PARTNERS: usize = 8;
+pub(super) const PARTNERS: usize = 4;
 
 /// A comparison in flight.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,8 @@ impl Replica {
             let is_asked =
                 |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.is_neighbour == elsewhere);
             if !self.comparing.iter().any(|(id, compared)| compared.counts && is_asked(id)) {
-                let next = self.next(elsewhere, |this, id| this.may_ask(id, now_ms));
+                let next =
+                    self.next(elsewhere, |this, id| this.is_idle_partner(id) && this.may_ask(id, now_ms));
                 if let Some(id) = next {
                     self.ask(id, now_ms, out);
                     self.compare_at_ms = now_ms + self.settings.compare_ms;

@@ -236,11 +236,25 @@ fn in_a_large_mesh_each_node_compares_with_a_few_and_all_are_close() {
     for (me, own) in &partners {
         assert_eq!(own.len(), 2 * compare::PARTNERS);
         let mut near = BTreeSet::from([*me]);
-        for _ in 0..4 {
+        for _ in 0..6 {
             near = near.iter().flat_map(|node| partners[node].iter().chain([node])).copied().collect();
         }
-        assert_eq!(near.len(), mesh.members.len(), "four comparisons lead to any node");
+        assert_eq!(near.len(), mesh.members.len(), "six comparisons lead to any node");
     }
+}
+
+#[test]
+fn a_node_that_cannot_catch_up_among_returning_nodes_asks_only_its_partners() {
+    let mut replica = Replica::new(id(0, 0), ReplicaSettings::default());
+    replica.handle(Input::View(view(12, 12, |member| member.status = Status::Suspect)), 0);
+    let mut under_way = compares(&replica.handle(Input::View(view(12, 12, |_| ())), 1));
+    let mut asked = BTreeSet::new();
+    for second in 1..200 {
+        let with = under_way.remove(0);
+        asked.insert(with);
+        under_way.extend(compares(&replica.handle(Input::Compared { with, level: false }, second * 1_000)));
+    }
+    assert!(asked.iter().all(|node| replica.peers[node].is_partner), "{} were asked", asked.len());
 }
 
 #[test]

@@ -11,13 +11,17 @@ impl Replica {
     pub(super) fn see(&mut self, view: &View) {
         let was_elsewhere = self.has_usable(false);
         let earlier = std::mem::replace(&mut self.members, view.members.clone());
-        let mut has_turned = false;
+        let (mut has_turned, mut back) = (false, Vec::new());
         for id in view.members.changed_since(&earlier) {
             if id == self.me {
                 continue;
             }
             let (before, now) = (earlier.get(&id), view.members.get(&id));
             if before.zip(now).is_none_or(|(before, now)| !stands_alike(before, now)) {
+                let is_alive = |member: &Member| member.status == Status::Alive;
+                if before.zip(now).is_some_and(|(before, now)| !is_alive(before) && is_alive(now)) {
+                    back.push(id);
+                }
                 self.turn(id, before, now);
                 has_turned = true;
             }
@@ -30,6 +34,13 @@ impl Replica {
         }
         if has_turned {
             self.choose_partners();
+        }
+        // The whole mesh sees a node return, and only its partners call it.
+        for id in back {
+            let is_partner = self.peers.get(&id).is_some_and(|peer| peer.is_partner);
+            if is_partner && self.returned.len() < RETURNED_MAX && !self.returned.contains(&id) {
+                self.returned.push_back(id);
+            }
         }
         if self.usable == [0; 2] || (!was_elsewhere && self.has_usable(false)) {
             self.doubt();
@@ -59,9 +70,6 @@ impl Replica {
         let mut peer = known.unwrap_or_else(Peer::unknown);
         if is_back || peer.incarnation < incarnation {
             (peer.wait_until_ms, peer.covered_until_ms, peer.failed) = (0, 0, false);
-        }
-        if is_back && self.returned.len() < RETURNED_MAX && !self.returned.contains(&id) {
-            self.returned.push_back(id);
         }
         peer.pop = self.place_for(PopName::of(claim));
         peer.is_neighbour =

@@ -16,6 +16,7 @@ mod hot;
 mod large;
 mod logins;
 mod slow_clients;
+mod starvation;
 mod strangers;
 mod transparency;
 pub mod twelve;

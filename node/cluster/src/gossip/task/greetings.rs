@@ -13,6 +13,7 @@ use super::{
     super::{peer_manager::Step, probes::DialReason},
     ROSTER_MAX, Task, VerifiedHello,
 };
+use crate::adapters::HELD_BACK;
 
 impl Task {
     /// Somebody greeted this node over the link.
@@ -82,7 +83,10 @@ impl Task {
         self.seeds.failed(seed, is_alone, now);
         let peer = self.seeds.name(seed);
         // All nodes may share one list of peers. A name is still retried, because it may gain other addresses.
-        if !why.ends_with(starling_link::ITSELF) && self.throttle.should_log("seed", peer, &why, now) {
+        if !why.ends_with(starling_link::ITSELF)
+            && why != HELD_BACK
+            && self.throttle.should_log("seed", peer, &why, now)
+        {
             warn!(peer, is_alone, "a seed peer does not answer and will be retried: {why}");
         }
     }
@@ -90,7 +94,7 @@ impl Task {
     fn peer_failed(&mut self, node: NodeId, address: SocketAddr, why: &str) {
         let now = self.clock.now_ms();
         self.peers.failed(node, now);
-        if self.throttle.should_log("greet", &node.to_string(), why, now) {
+        if why != HELD_BACK && self.throttle.should_log("greet", &node.to_string(), why, now) {
             info!(node = self.tickets.name(node), %address, "a node of the mesh does not answer here: {why}");
         }
     }

@@ -46,6 +46,9 @@ impl Task {
         let members::Settings { heartbeat_ms, summary_ms, .. } = self.settings.members;
         // Twice in a heartbeat, so that silence is noticed in time.
         if is_due(&mut self.beats.members_ms, heartbeat_ms / 2, now) {
+            if self.is_starved() {
+                self.feed(Input::Starved { for_ms: heartbeat_ms / 2 });
+            }
             self.feed(Input::Tick);
         }
         self.renew_ticket(now);
@@ -66,7 +69,7 @@ impl Task {
             }
         }
         if self.members.is_speaker()
-            && is_due(&mut self.beats.summary_ms, summary_ms, now)
+            && is_due(&mut self.beats.summary_ms, self.members.summary_pause_ms(), now)
             && (self.has_newcomers
                 || self.has_other_pops()
                 || is_due(&mut self.beats.lone_summary_ms, LONE_FACTOR * summary_ms, now))

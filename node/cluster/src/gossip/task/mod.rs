@@ -25,8 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    Channels, GossipError, LinkUpdate, Local, Question, ReadLocal, Requests, SMALL_MESH_MAX, Settings,
-    VerifiedHello,
+    Channels, GossipError, LinkUpdate, Local, Question, ReadLocal, Requests, Settings, VerifiedHello,
     flood::FloodControl,
     log_throttle::LogThrottle,
     metrics::Counters,
@@ -294,11 +293,16 @@ impl Task {
             let mut wanted = self.members.greet_candidates(&connected, target);
             wanted.extend(&self.bridges.wanted);
             self.peers.want(&wanted, now);
-            if self.view.borrow().members.len() <= SMALL_MESH_MAX {
+            // A large mesh changes too often, and leaves this to the chores.
+            if self.view.borrow().is_small() {
                 self.renew_greeting(now);
             }
         }
         self.greet_and_dial(now);
+    }
+
+    fn is_starved(&self) -> bool {
+        self.requests.link.get().is_some_and(|link| link.is_starved())
     }
 
     fn renew_greeting(&mut self, now: UnixMs) {

@@ -145,6 +145,23 @@ async fn a_delegate_with_little_time_left_is_not_enough() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_region_in_trouble_is_left_to_the_delegate_while_that_answers() {
+    let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 3)]);
+    world.script.leases.lock().insert(node(1), vec![named(Region::new("eu"))]);
+    let tries_in_a_minute = async || {
+        for _ in 0..60 {
+            world.renew().await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        world.asked().iter().filter(|(what, _)| *what == "own").count()
+    };
+    assert_eq!(tries_in_a_minute().await, 8);
+
+    world.script.leases.lock().clear();
+    assert_eq!(tries_in_a_minute().await, 60);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_delegate_that_is_suspected_is_passed_over() {
     let world = World::new(&[(1, "eu", Status::Suspect), (2, "eu", Status::Alive)], &[("eu", 1)]);
     assert_eq!(world.fence.delegate(), Some(node(2)));

@@ -1,0 +1,66 @@
+//! Spaces out the calls to a peer of another PoP that does not answer.
+//!
+//! In a large mesh, hundreds of nodes call the same leader. If it falls behind and all of them try again at once, it never
+//! catches up.
+
+use starling_proto::Backoff;
+use tokio::time::Instant;
+
+/// So many calls in a row fail before any is held back. By then gossip knows that the path is bad.
+const FAILURES_FREE: u32 = 2;
+const PAUSE: Backoff = Backoff::from_millis(500, 4_000);
+
+#[derive(Default)]
+pub(super) struct Retries {
+    /// The failures since the peer last answered.
+    failures: u32,
+    /// The calls that were let through since the pauses began.
+    tries: u32,
+    next: Option<Instant>,
+}
+
+impl Retries {
+    pub(super) fn failed(&mut self) {
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    pub(super) fn answered(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Whether a call may go now. One that may starts the next pause.
+    pub(super) fn admit(&mut self, now: Instant) -> bool {
+        if self.failures < FAILURES_FREE {
+            return true;
+        }
+        if self.next.is_some_and(|next| now < next) {
+            return false;
+        }
+        self.next = Some(now + PAUSE.after(self.tries));
+        self.tries = self.tries.saturating_add(1);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_peer_is_called_ever_more_rarely_until_it_answers() {
+        let (mut retries, began) = (Retries::default(), Instant::now());
+        let mut called_ms = Vec::new();
+        for at_ms in (0..12_000).step_by(100) {
+            if retries.admit(began + Duration::from_millis(at_ms)) {
+                called_ms.push(at_ms);
+                retries.failed();
+            }
+        }
+        assert_eq!(called_ms, [0, 100, 200, 700, 1_700, 3_700, 7_700, 11_700]);
+
+        retries.answered();
+        assert!((0..3).all(|_| retries.admit(began + Duration::from_secs(12))));
+    }
+}
