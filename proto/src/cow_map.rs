@@ -9,6 +9,7 @@ const SHARDS: usize = 256;
 
 /// Entries, sorted by key.
 type Shard<K, V> = Vec<(K, V)>;
+type Shards<K, V> = [Option<Arc<Shard<K, V>>>; SHARDS];
 
 /// A key as a [`CowMap`] stores it.
 pub trait CowKey: Clone + Borrow<Self::Borrowed> {
@@ -37,7 +38,7 @@ impl CowKey for Arc<str> {
 #[derive(Clone, PartialEq, Eq)]
 pub struct CowMap<V, K = Arc<str>> {
     /// An empty shard is `None`, so that equal maps have one representation.
-    shards: Arc<[Option<Arc<Shard<K, V>>>; SHARDS]>,
+    shards: Arc<Shards<K, V>>,
     len: usize,
 }
 

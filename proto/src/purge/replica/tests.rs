@@ -304,7 +304,7 @@ fn reached_grows_and_another_life_replaces_it() {
 #[test]
 fn a_node_compares_with_neighbours_and_others_in_turn() {
     let mut replica = Replica::new(id(0, 0), ReplicaSettings::default());
-    let mut asked = compares(&replica.handle(Input::View(view(3, 3, |_| ())), 0));
+    let mut asked = compares(&replica.handle(Input::View(view(2, 3, |_| ())), 0));
     for now_ms in (0..6_000).step_by(100) {
         if let Some(with) = asked.last().copied() {
             asked.extend(compares(&replica.handle(Input::Compared { with, level: true }, now_ms)));
