@@ -20,6 +20,7 @@ use crate::{
     incidents::happen,
     measure,
     network::Traffic,
+    node::Node,
     plan::{Plan, Round},
     process::Process,
     settle::settle,
@@ -34,6 +35,8 @@ const USUAL_COMMAND_MS: u64 = 2_000;
 /// A large mesh starts within about this time.
 const START_MS: u64 = 10_000;
 const IDLE_S: u64 = 6;
+/// A group has so many learners at most.
+const LEARNERS_MAX: usize = 16;
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Verdict {
@@ -171,6 +174,12 @@ async fn become_whole(world: &'static World, team: &Team) -> bool {
 }
 
 async fn rest(world: &World) {
+    // A leader adds one learner in a second, and sends it the log.
+    for _ in 0..LEARNERS_MAX {
+        if world.nodes().any(leads_a_growing_group) {
+            sleep(Duration::from_secs(2)).await;
+        }
+    }
     world.network.traffic.lock().fill(Traffic::default());
     sleep(Duration::from_secs(IDLE_S)).await;
     for (site, Traffic { calls, bytes, .. }) in
@@ -181,6 +190,13 @@ async fn rest(world: &World) {
             Fact::Idle { nodes: world.machines.len() as u64, calls: calls / IDLE_S, bytes: bytes / IDLE_S },
         );
     }
+}
+
+fn leads_a_growing_group(node: &Node) -> bool {
+    let (group, region) = (node.replication.group.status().borrow().clone(), node.process.site().region);
+    let durable = node.process.world.plan.nodes(|site| site.region == region && site.is_durable).len();
+    group.role == "leader"
+        && group.learners.len() < LEARNERS_MAX.min(durable.saturating_sub(group.voters.len()))
 }
 
 fn verdict(world: &World) -> Verdict {

@@ -250,9 +250,11 @@ fn a_node_that_cannot_catch_up_among_returning_nodes_asks_only_its_partners() {
     let mut under_way = compares(&replica.handle(Input::View(view(12, 12, |_| ())), 1));
     let mut asked = BTreeSet::new();
     for second in 1..200 {
-        let with = under_way.remove(0);
-        asked.insert(with);
-        under_way.extend(compares(&replica.handle(Input::Compared { with, level: false }, second * 1_000)));
+        for with in std::mem::take(&mut under_way) {
+            asked.insert(with);
+            under_way.extend(compares(&replica.handle(Input::Compared { with, level: false }, 1)));
+        }
+        under_way.extend(compares(&replica.handle(Input::Tick, second * 1_000)));
     }
     assert!(asked.iter().all(|node| replica.peers[node].is_partner), "{} were asked", asked.len());
 }
