@@ -98,7 +98,10 @@ impl Tuning {
     pub(super) fn family(self, name: &str) -> Options {
         let mut blocks = formats::tables();
         blocks.set_block_cache(&BLOCK_CACHE.0);
-        let mut options = Options::default();
+        // Blocks of tables that a compaction has replaced would otherwise stay until they fill the cache.
+        let mut options = Options::default()
+            .get_options_from_string("uncache_aggressiveness=10000")
+            .expect("RocksDB knows this option");
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(self.buffer_bytes as usize);
         options.set_max_write_buffer_number(2);
