@@ -96,7 +96,7 @@ impl Process {
             return;
         }
         if self.node.get().is_some_and(|node| node.logs.has_unwritten()) {
-            self.world.observe(self.site(), Fact::StopsUnwritten);
+            self.world.observe(self.site(), Fact::StopsUnwritten { within_us: 0 });
         }
         self.pause();
         self.ended.cancel();

@@ -105,8 +105,8 @@ pub enum Fact {
     UsualCommandMs(u64),
     /// An operator recovers or retires a region here, although some of its nodes are only cut off or will return.
     GivesUpRegion,
-    /// It stops with entries that its disk has not taken.
-    StopsUnwritten,
+    /// Within so long it stops, with entries that its disk has not taken.
+    StopsUnwritten { within_us: u64 },
 }
 
 /// The parameters of a run.

@@ -269,7 +269,15 @@ async fn during(
             say(&progress(mesh));
         }
     };
-    let steps = Steps { mesh, faults, registrar, rates: &rates, on_progress: say, seed: *seed };
+    let steps = Steps {
+        mesh,
+        faults,
+        registrar,
+        rates: &rates,
+        on_progress: say,
+        seed: *seed,
+        doubtful_disks: Default::default(),
+    };
     let scheduled = async {
         steps.carry_out(schedule, begun).await?;
         let rest = time.saturating_sub(schedule.last().map_or(*time, |(when, _)| *when));

@@ -116,6 +116,20 @@ impl Fault {
         }
     }
 
+    /// Whether the nodes' processes end, and their disks stay.
+    pub fn stops_nodes(&self) -> bool {
+        matches!(
+            self,
+            Self::Kill(_)
+                | Self::Stop(_)
+                | Self::Restart(_)
+                | Self::Upgrade(_)
+                | Self::Downgrade(_)
+                | Self::PowerCut(_)
+                | Self::Roll(_)
+        )
+    }
+
     /// Whether the nodes return with less than they had on disk.
     pub fn loses_data(&self) -> bool {
         matches!(self, Self::OldDisk(_) | Self::Wipe(_) | Self::Replace(_) | Self::Fleet(Action::Leave, _))

@@ -132,8 +132,8 @@ impl<'a> Index<'a> {
                         _ => {}
                     }
                 }
-                Event::Observed { node, at_us, fact: Fact::StopsUnwritten } => {
-                    disks.entry(node).or_default().push(Span { from_us: *at_us, to_us: *at_us });
+                Event::Observed { node, at_us, fact: Fact::StopsUnwritten { within_us } } => {
+                    disks.entry(node).or_default().push(Span { from_us: *at_us, to_us: at_us + within_us });
                 }
                 Event::Observed { at_us, fact: Fact::GivesUpRegion, .. } => {
                     index.given_up.push(Span { from_us: *at_us, to_us: Micros::MAX });

@@ -31,6 +31,9 @@ const RECEIPT_ATTEMPTS: u32 = 4;
 const PASSING_PROBLEMS: [&str; 6] =
     ["GroupFailed", "NodeIsolated", "NodeLagging", "NodeUnreachable", "RegionSlow", "RegionUnavailable"];
 const POP_SILENT: &str = "PopSilent";
+const DISK_FAILING: &str = "DiskFailing";
+/// A paused node holds up a fault for so long.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBLEMS_PAUSE: Duration = Duration::from_millis(500);
 
@@ -103,6 +106,12 @@ async fn record_problems(mesh: &Mesh, node: &Target) {
         fact = passing_problems(node).await;
     }
     mesh.recorder.record(Event::Observed { node: node.name.clone(), at_us: mesh.clock.now_us(), fact }).await;
+}
+
+/// Whether a node answers, and reports no problem of its disk.
+pub(super) async fn has_sound_disk(node: &Target) -> bool {
+    let status = timeout(STATUS_TIMEOUT, node.admin.get::<Status>("/v1/status")).await;
+    matches!(status, Ok(Ok(status)) if status.diagnosis.iter().all(|problem| problem.code != DISK_FAILING))
 }
 
 async fn passing_problems(node: &Target) -> Fact {

@@ -1,9 +1,10 @@
 //! Executes a schedule step by step.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
@@ -11,7 +12,7 @@ use tokio::{
 
 use crate::{
     chaos::{
-        history::{By, Event},
+        history::{By, Event, Fact},
         schedule::{Schedule, Step},
     },
     client::Protocol,
@@ -19,7 +20,7 @@ use crate::{
     versioned::Scope,
 };
 
-use super::{Rates, mesh::Mesh, purgers, records::Registrar, requests::PurgePlan};
+use super::{Rates, after::has_sound_disk, mesh::Mesh, purgers, records::Registrar, requests::PurgePlan};
 
 /// A fault that takes longer is recorded as failed.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -33,6 +34,8 @@ pub(super) struct Steps<'a> {
     pub rates: &'a watch::Sender<Rates>,
     pub on_progress: &'a (dyn Fn(&str) + Sync),
     pub seed: u64,
+    /// The nodes whose disks have had a fault.
+    pub doubtful_disks: Mutex<BTreeSet<String>>,
 }
 
 impl Steps<'_> {
@@ -89,6 +92,7 @@ impl Steps<'_> {
                 self.faults.inflict(fault).await
             }
         };
+        let unwritten = if fault.stops_nodes() { self.with_failing_disks().await } else { Vec::new() };
         let at_us = mesh.clock.now_us();
         let outcome = match timeout(FAULT_TIMEOUT, inflicted).await {
             Ok(outcome) => outcome,
@@ -106,9 +110,28 @@ impl Steps<'_> {
         if let Fault::Fleet(action @ (Action::Join | Action::JoinCache | Action::Leave), _) = fault {
             mesh.set_joined(&nodes, *action != Action::Leave);
         }
+        if matches!(fault, Fault::Disk(..)) {
+            self.doubtful_disks.lock().extend(nodes.iter().cloned());
+        }
+        for node in unwritten.into_iter().filter(|node| nodes.contains(node)) {
+            let fact = Fact::StopsUnwritten { within_us: done_us - at_us };
+            mesh.recorder.record(Event::Observed { node, at_us, fact }).await;
+        }
         let is_done = error.is_none();
         mesh.recorder.record(Event::Fault { at_us, done_us, fault: fault.clone(), nodes, error }).await;
         is_done
+    }
+
+    /// The nodes that may have entries only in memory. A node notices only after some seconds that its disk has recovered.
+    async fn with_failing_disks(&self) -> Vec<String> {
+        let doubtful = self.doubtful_disks.lock().clone();
+        let mut failing = Vec::new();
+        for node in self.mesh.nodes.iter().filter(|node| doubtful.contains(&node.name)) {
+            if !has_sound_disk(node).await {
+                failing.push(node.name.clone());
+            }
+        }
+        failing
     }
 
     async fn storm(

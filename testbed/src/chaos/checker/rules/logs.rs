@@ -60,8 +60,8 @@ pub fn one_purge(index: &Index<'_>, findings: &mut Findings, coverage: &mut Cove
 /// region counts as lower.
 ///
 /// A correct mesh cannot break this, because a node syncs its position before it reports it. Concurrent responses are
-/// not compared. An old disk voids earlier evidence. After a power cut, only the last acknowledged purge that the node
-/// had is demanded.
+/// not compared. An old disk voids earlier evidence, as does a stop with unwritten entries. After a power cut, only the
+/// last acknowledged purge that the node had is demanded.
 pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
     for (name, node) in &index.nodes {
         let acknowledged = |known: Position, region: &str, until_us: u64| {
