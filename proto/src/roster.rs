@@ -82,6 +82,10 @@ impl Expected {
         claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left, rules_level, public })
     }
 
+    fn is_of_earlier_release(&self) -> bool {
+        self.rules_level < DELEGATES_LEVEL
+    }
+
     /// The node as a member of which gossip knows nothing.
     pub(crate) fn absent(&self) -> Member {
         let ticket = Ticket { claim: self.claim.clone(), signature: None };
@@ -113,9 +117,12 @@ impl Roster {
     #[must_use]
     pub fn next(&self, catalog: &Catalog, earlier: &Catalog) -> Self {
         let (mut nodes, mut removed) = (self.nodes.clone(), self.removed.clone());
+        let mut may_have_earlier_release = self.has_earlier_release;
         for key in catalog.changed_records(earlier, NODE) {
             let Ok(id) = key.parse::<NodeId>() else { continue };
-            match catalog.value(NODE, key).and_then(|text| Expected::parse(id, text)) {
+            let node = catalog.value(NODE, key).and_then(|text| Expected::parse(id, text));
+            may_have_earlier_release |= node.as_ref().is_some_and(Expected::is_of_earlier_release);
+            match node {
                 Some(node) => nodes.insert(id, node),
                 None => nodes.remove(&id),
             };
@@ -129,7 +136,8 @@ impl Roster {
         let voters = catalog.shields().map(|(region, _, shields)| {
             (region.clone(), shields.0.iter().map(|shield| shield.node).collect())
         });
-        let has_earlier_release = nodes.values().any(|node| node.rules_level < DELEGATES_LEVEL);
+        let has_earlier_release =
+            may_have_earlier_release && nodes.values().any(Expected::is_of_earlier_release);
         Self {
             nodes,
             has_earlier_release,

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use starling_base::tasks::Tasks;
 use starling_link::{AskErrorKind, Caller, Greeting, Peer, Report};
 use starling_proto::{
-    NodeId,
+    Backoff, NodeId,
     members::{Addresses, View},
     wire::{Call, Refusal, Reply},
 };
@@ -19,11 +19,8 @@ use crate::gossip::{LinkUpdate, Probe, VerifiedHello};
 
 /// The limit of concurrent probes. Further ones wait in their channel.
 const PROBES_MAX: usize = 128;
-/// A ping that met the local limit of calls is retried after this time, which doubles with each try.
-const PING_AGAIN: Duration = Duration::from_millis(20);
-
-/// Why a greeting was not sent.
-pub(crate) const HELD_BACK: &str = "this node is short of CPU, and greets it later";
+/// The pauses before a ping is retried that met the local limit of calls.
+const PING_AGAIN: Backoff = Backoff::from_millis(20, 1_000);
 
 /// Pings other nodes over the link.
 #[derive(Clone)]
@@ -69,16 +66,16 @@ impl Prober {
 
     /// The result is discarded if gossip has stopped waiting for it.
     async fn send(self, probe: Probe) {
+        // An unsent probe proves nothing about its target, so it is dropped without a reply.
         match probe {
             Probe::Greet { address, expected, reply } => {
                 let heard = match self.link.greet(address, expected).await {
                     Ok(Greeting { from, hello, .. }) => Ok(VerifiedHello { from, hello }),
-                    Err(error) if error.kind == AskErrorKind::Full => Err(HELD_BACK.to_owned()),
+                    Err(error) if error.kind == AskErrorKind::Full => return,
                     Err(error) => Err(error.to_string()),
                 };
                 let _ = reply.send(heard);
             }
-            // An unsent probe proves nothing about its target, so it is dropped without a reply.
             Probe::Ping { target, via: None, addresses, reply } => {
                 if let Ok(took) = self.ping(target, addresses).await {
                     let _ = reply.send(took);
@@ -128,9 +125,8 @@ impl Prober {
                 }
                 Err(error) if error.kind != AskErrorKind::Full => return Ok((None, asked.elapsed())),
                 Err(_) if Instant::now() >= give_up => return Err(NotSent),
-                Err(_) => tokio::time::sleep_until(give_up.min(Instant::now() + pause)).await,
+                Err(_) => tokio::time::sleep_until(give_up.min(Instant::now() + pause.advance())).await,
             }
-            pause *= 2;
         }
     }
 

@@ -465,10 +465,10 @@ impl Inner {
         let is_near = is_fetch && outbound.to.carrier == Carrier::Tcp;
         let took = if is_near { ack::without_near_delay(now - sent) } else { now - sent };
         peer.acks.lock().add(took);
-        peer.retries.lock().answered();
         let mut reported = peer.reported.lock();
         if !is_fetch || reported.is_none_or(|at| now - at >= ack::REPORT_EVERY) {
             *reported = Some(now);
+            peer.retries.lock().answered();
             self.senders.report(peer.id, Ok(took));
         }
     }

@@ -3,20 +3,33 @@
 //! In a large mesh, hundreds of nodes call the same leader. If it falls behind and all of them try again at once, it never
 //! catches up.
 
-use starling_proto::Backoff;
+use starling_proto::{Backoff, purge::Change, wire::Call};
 use tokio::time::Instant;
 
 /// So many calls in a row fail before any is held back. By then gossip knows that the path is bad.
 const FAILURES_FREE: u32 = 2;
 const PAUSE: Backoff = Backoff::from_millis(500, 4_000);
 
-#[derive(Default)]
+/// Whether a call goes to a peer that has just failed. Raft and pushes keep their own pace, and somebody waits for a purge.
+pub(super) fn is_exempt(call: &Call) -> bool {
+    match call {
+        Call::Group(_) | Call::Push { .. } | Call::PushToPop { .. } => true,
+        Call::Propose(proposal) => matches!(proposal.change, Change::Purge(_)),
+        _ => false,
+    }
+}
+
 pub(super) struct Retries {
     /// The failures since the peer last answered.
     failures: u32,
-    /// The calls that were let through since the pauses began.
-    tries: u32,
+    pause: Backoff,
     next: Option<Instant>,
+}
+
+impl Default for Retries {
+    fn default() -> Self {
+        Self { failures: 0, pause: PAUSE, next: None }
+    }
 }
 
 impl Retries {
@@ -36,8 +49,7 @@ impl Retries {
         if self.next.is_some_and(|next| now < next) {
             return false;
         }
-        self.next = Some(now + PAUSE.after(self.tries));
-        self.tries = self.tries.saturating_add(1);
+        self.next = Some(now + self.pause.advance());
         true
     }
 }

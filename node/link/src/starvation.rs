@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::{
     Carrier, Inner, Peer,
     error::{AskError, AskErrorKind},
+    retries,
 };
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(250);
@@ -44,7 +45,7 @@ pub(super) enum Lane {
 }
 
 impl Lane {
-    /// It is `None` for a call that a client or an operator waits for.
+    /// It is `None` for a call that is never held back, such as an operator's question.
     fn of(call: &Call) -> Option<Self> {
         match call {
             Call::Group(_) | Call::Propose(_) => Some(Self::Raft),
@@ -146,19 +147,21 @@ impl Inner {
         self.view.get().is_some_and(|view| !view.borrow().is_small())
     }
 
-    /// Refuses a call that nobody waits for, if it needs a handshake that is not due, or if its peer has just failed again.
+    /// Refuses a call with a [`Lane`], if it needs a handshake that is not due, or if its peer has just failed again.
     pub(super) fn ration(&self, to: Peer, call: &Call) -> Result<(), AskError> {
         let Some(lane) = Lane::of(call) else { return Ok(()) };
+        let is_spaced = to.carrier == Carrier::Quic && !retries::is_exempt(call) && self.is_in_large_mesh();
+        if !is_spaced && !self.starvation.is_starved() {
+            return Ok(());
+        }
+
         let peer = self.peers.of(to.id);
-        let has_connection = match to.carrier {
+        let has_connection = || match to.carrier {
             Carrier::Tcp => peer.pool_of(self.control_of(call).is_some()).len() > 0,
             Carrier::Quic => peer.quic.has_or_dials_one_for_calls(to.address),
         };
-        // Raft keeps its own pace, on which its leader depends.
-        let is_spaced =
-            to.carrier == Carrier::Quic && !matches!(call, Call::Group(_)) && self.is_in_large_mesh();
         let is_due = !is_spaced || peer.retries.lock().admit(Instant::now());
-        if is_due && (has_connection || self.starvation.admits(lane)) {
+        if is_due && (has_connection() || self.starvation.admits(lane)) {
             return Ok(());
         }
         // This is a local limit, so it is not reported as the peer's failure.

@@ -56,7 +56,7 @@ pub use news::{NewsRequest, PopNews, ROSTERS_ASKED_MAX};
 pub use profile::{Addresses, HOT_KEYS_MAX, Health, Load, NodeState, Own, Profile, WEIGHTS};
 pub use settings::{MEMBERS_MAX, Settings};
 pub use summary::{PopSummary, ROSTER_MAX, RosterEntry};
-pub use view::{Member, Status, View};
+pub use view::{Member, SMALL_MESH_MAX, Status, View};
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -19,6 +19,12 @@ impl View {
         Self::by_distance(self.reachable().filter(|(_, member)| matches(&member.profile.ticket.claim)))
     }
 
+    /// The same for the nodes of one region, without a look at the others.
+    pub fn nearest_in(&self, region: &str) -> Vec<NodeId> {
+        let is_reachable = |(id, member): &(&NodeId, &Member)| **id != self.me && member.status.is_in_ring();
+        Self::by_distance(self.members.of_region(region).filter(is_reachable))
+    }
+
     fn by_distance<'a>(nodes: impl Iterator<Item = (&'a NodeId, &'a Member)>) -> Vec<NodeId> {
         let mut nodes: Vec<_> = nodes
             .map(|(id, member)| (member.status, member.passed_over, member.rtt_us.unwrap_or(u32::MAX), *id))

@@ -41,17 +41,17 @@ impl Rings {
         if nodes == self.now.nodes {
             return false;
         }
-        let came_lately = |node: &NodeId| places.iter().any(|place| place.node == *node && !place.is_settled);
-        let mut before: Vec<(NodeId, u16)> =
-            self.now.nodes.iter().copied().filter(|(node, _)| !came_lately(node)).collect();
-        for place in places.iter().filter(|place| place.was_unknown) {
-            if !before.iter().any(|(node, _)| *node == place.node) {
-                before.push((place.node, place.weight));
-            }
-        }
-        before.sort_unstable();
-        self.previous = (!before.is_empty() && before != nodes).then(|| Lazy::new(before));
-        self.now = Lazy::new(nodes);
+        let came_lately = |node: &NodeId| {
+            places.binary_search_by_key(node, |place| place.node).is_ok_and(|at| !places[at].is_settled)
+        };
+        let stayed = self.now.nodes.iter().copied().filter(|(node, _)| !came_lately(node));
+        let discovered = places.iter().filter(|place| place.was_unknown);
+        let mut before = Vec::from_iter(stayed.chain(discovered.map(|place| (place.node, place.weight))));
+        before.sort_by_key(|(node, _)| *node);
+        before.dedup_by_key(|(node, _)| *node);
+        let similar = self.previous.as_ref().unwrap_or(&self.now);
+        self.previous = (!before.is_empty() && before != nodes).then(|| similar.changed_to(before));
+        self.now = self.now.changed_to(nodes);
         self.changed_ms = now;
         true
     }
@@ -80,8 +80,13 @@ impl Rings {
 }
 
 impl Lazy {
-    fn new(nodes: Vec<(NodeId, u16)>) -> Self {
-        Self { nodes, ring: OnceLock::new() }
+    /// If this ring was looked at, the next will be too, and is far cheaper to make from it.
+    fn changed_to(&self, nodes: Vec<(NodeId, u16)>) -> Self {
+        if nodes == self.nodes {
+            return self.clone();
+        }
+        let ring = self.ring.get().map(|ring| Arc::new(ring.changed_to(&nodes)));
+        Self { nodes, ring: ring.map_or_else(OnceLock::new, OnceLock::from) }
     }
 
     fn ring(&self) -> Arc<Ring> {

@@ -46,7 +46,8 @@ pub struct Member {
     pub rtt_us: Option<u32>,
 }
 
-const SMALL_MESH_MAX: usize = 32;
+/// See [`View::is_small`].
+pub const SMALL_MESH_MAX: usize = 32;
 
 /// The mesh as this node sees it now; published whenever it changes.
 #[derive(Clone, Debug)]

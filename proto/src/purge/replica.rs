@@ -128,6 +128,8 @@ pub struct Replica {
     places: BTreeMap<PopName, usize>,
     /// The numbers of usable nodes elsewhere, and of usable neighbours.
     usable: [usize; 2],
+    /// Those of each kind to which periodic comparisons go, by id.
+    partners: [Vec<NodeId>; 2],
     /// Pushes in flight.
     pushes: BTreeMap<(Region, NodeId), Push>,
     /// How many of those are retries.
@@ -164,8 +166,6 @@ struct Peer {
     is_there: bool,
     /// Alive, so it is eligible for comparisons.
     is_usable: bool,
-    /// Periodic comparisons go only to partners.
-    is_partner: bool,
     may_relay: bool,
     rtt_us: Option<u32>,
     /// When it answered a push last.
@@ -199,6 +199,7 @@ impl Replica {
             pops: Vec::new(),
             places: BTreeMap::new(),
             usable: [0; 2],
+            partners: Default::default(),
             pushes: BTreeMap::new(),
             retries: 0,
             due_pops: DuePops::default(),
@@ -250,9 +251,7 @@ impl Replica {
                 self.compare(now_ms, &mut out);
             }
             Input::Differs(node) => {
-                if self.returned.len() < compare::RETURNED_MAX && !self.returned.contains(&node) {
-                    self.returned.push_back(node);
-                }
+                self.compare_soon(node);
                 self.compare(now_ms, &mut out);
             }
             Input::Tick => {
@@ -314,7 +313,6 @@ impl Peer {
             incarnation: 0,
             is_there: false,
             is_usable: false,
-            is_partner: false,
             may_relay: false,
             rtt_us: None,
             answered_ms: None,

@@ -35,7 +35,7 @@ impl Position {
 }
 
 /// A consistent-hash ring, weighted, the same on every node and platform. Its lookups take well under a
-/// microsecond; building it sorts all points and is done when the PoP changes.
+/// microsecond. It is built when the PoP changes.
 #[derive(Clone, Default)]
 pub struct Ring {
     /// Sorted by id and deduplicated, with clamped weights.
@@ -52,18 +52,38 @@ impl Ring {
     /// The ring of these nodes with their weights (100 is usual, 1..=1000); their order does not matter. Of a
     /// node named twice the greater weight counts.
     pub fn new(nodes: &[(NodeId, u16)]) -> Self {
+        Self::default().changed_to(nodes)
+    }
+
+    /// The same as [`new`](Self::new), but it places only the nodes that this ring lacks.
+    #[must_use]
+    pub fn changed_to(&self, nodes: &[(NodeId, u16)]) -> Self {
+        // A point that was lost in a collision may have to return.
+        if self.hashes.len() < self.nodes.iter().map(|(_, weight)| vnodes(*weight) as usize).sum() {
+            return Self::new(nodes);
+        }
         let mut nodes: Vec<(NodeId, u16)> = nodes
             .iter()
             .map(|(id, weight)| (*id, (*weight).clamp(*WEIGHTS.start(), *WEIGHTS.end())))
             .collect();
         nodes.sort_unstable_by_key(|(id, weight)| (*id, Reverse(*weight)));
         nodes.dedup_by_key(|(id, _)| *id);
+
+        let number_of = |node: &(NodeId, u16)| nodes.binary_search(node).ok().map(|index| index as u32);
+        let renumbered = Vec::from_iter(self.nodes.iter().map(number_of));
+        let kept = self.hashes.iter().zip(&self.owners);
+        let mut points =
+            Vec::from_iter(kept.filter_map(|(hash, owner)| Some((*hash, renumbered[*owner as usize]?))));
+
+        let new =
+            Vec::from_iter(nodes.iter().copied().filter(|node| self.nodes.binary_search(node).is_err()));
+        let numbers = Vec::from_iter(new.iter().filter_map(number_of));
         // With a custom hasher, the only way to list all points is as the replicas of some key.
-        let around = placed(&nodes).get_with_replicas(&0_u8, usize::MAX).unwrap_or_default();
-        let mut points: Vec<(u64, u32)> =
-            around.into_iter().map(|vnode| (RingHash.hash_one(vnode), vnode.node)).collect();
-        // On a collision the lower id wins, so all nodes agree.
-        points.sort_unstable();
+        let around = placed(&new).get_with_replicas(&0_u8, usize::MAX).unwrap_or_default();
+        points
+            .extend(around.into_iter().map(|vnode| (RingHash.hash_one(vnode), numbers[vnode.node as usize])));
+        // This sort only merges what is sorted already. On a collision the lower id wins, so all nodes agree.
+        points.sort();
         points.dedup_by_key(|(hash, _)| *hash);
         let (hashes, owners): (Vec<u64>, Vec<u32>) = points.into_iter().unzip();
         let shares = shares(nodes.len(), &hashes, &owners);

@@ -141,6 +141,15 @@ proptest! {
         prop_assert!(sum.abs_diff(1000) as usize <= nodes.len());
     }
 
+    #[test]
+    fn a_changed_ring_is_the_same_as_a_new_one(
+        [before, after] in prop::array::uniform2(btree_map((0..12_u8).prop_map(node), 10..12_u16, 0..12)),
+    ) {
+        let [before, after] = [before, after].map(Vec::from_iter);
+        let (changed, new) = (Ring::new(&before).changed_to(&after), Ring::new(&after));
+        prop_assert_eq!((changed.hashes, changed.owners, changed.shares), (new.hashes, new.owners, new.shares));
+    }
+
     /// Read forward a node leaves, read backward it joins: only its own keys move, and they are about its share.
     #[test]
     fn few_keys_move_and_never_between_two_that_stay(count in 2..32_u8, leaver in 0..32_u8, seed: u16) {

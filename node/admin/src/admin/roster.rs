@@ -133,7 +133,7 @@ pub(super) async fn recover(
     if view.members.get(&view.me).is_some_and(|me| me.profile.ticket.claim.region == region) {
         return RecoverCall {}.run(&api.state).await.map(Json);
     }
-    let nodes = view.nearest(|claim| claim.region == region);
+    let nodes = view.nearest_in(&region);
     let node =
         nodes.first().ok_or_else(|| ApiError::not_found(format!("region {region:?} has no live node")))?;
     let recovery = api.state.relay(*node, RecoverCall {}, RECOVER_TIMEOUT + 2 * COMMIT_TIMEOUT).await;

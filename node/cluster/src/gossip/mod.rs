@@ -88,7 +88,7 @@ pub enum Probe {
         address: SocketAddr,
         /// The node expected at that address.
         expected: Option<NodeId>,
-        /// The peer's greeting, or the error.
+        /// The peer's greeting, or the error. Dropped if no greeting was sent.
         reply: oneshot::Sender<Result<VerifiedHello, String>>,
     },
     /// Ping a node, directly or through another.

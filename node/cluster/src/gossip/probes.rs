@@ -42,6 +42,8 @@ pub(super) enum ProbeResult {
         address: SocketAddr,
         peer_hello: Result<Box<VerifiedHello>, String>,
     },
+    /// The link is short of CPU, or has closed.
+    NotGreeted(DialReason),
     Probed {
         target: NodeId,
         via: Option<NodeId>,
@@ -88,7 +90,7 @@ impl Probes {
         let done = async move {
             let peer_hello = match tokio::time::timeout(GREETING_TIMEOUT, replied).await {
                 Ok(Ok(peer_hello)) => peer_hello.map(Box::new),
-                Ok(Err(_)) => Err("the link is closed".to_owned()),
+                Ok(Err(_)) => return ProbeResult::NotGreeted(reason),
                 Err(_) => Err("the request timed out".to_owned()),
             };
             ProbeResult::Greeted { reason, address, peer_hello }

@@ -175,7 +175,7 @@ impl AckTracker {
             receipt = ack_log.receipt(id.version);
         } else {
             let voters = replicator.0.parts.roster.borrow().voters_of(&id.region).to_vec();
-            let mut nodes = view.borrow().nearest(|claim| claim.region == id.region.as_str());
+            let mut nodes = view.borrow().nearest_in(id.region.as_str());
             nodes.sort_by_key(|node| (Some(*node) != leader, !voters.contains(node)));
             // In its own region only the leader answers a node. One outside the group must look for it.
             let count = if id.region == *region { voters.len().max(1) } else { ASKED_MAX };

@@ -39,6 +39,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Replication, metrics::Counters, millis};
+use crate::region::CANDIDATES_MAX;
 
 /// Renewal rounds per lease period.
 const RENEWALS: u32 = 4;
@@ -48,8 +49,6 @@ const SEEK_EVERY: Duration = Duration::from_millis(250);
 const CALL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// The limit of nodes to try per region, in sequence.
 const ASKED_MAX: usize = 3;
-/// So many nodes of a region take turns in that, and all voters are among them. Each costs a connection.
-const CANDIDATES_MAX: usize = 9;
 /// After a region has failed a node beside a delegate, the node leaves it to the delegate for so long.
 const LEAVE_TO_DELEGATE: Backoff = Backoff::from_millis(2_000, 10_000);
 
@@ -90,9 +89,8 @@ struct Inner {
     has_resigned: AtomicBool,
 }
 
-#[derive(Default)]
 struct Unreached {
-    tries: u32,
+    pause: Backoff,
     next_ms: u64,
 }
 
@@ -251,9 +249,8 @@ impl Leases {
             return;
         }
         counters.unanswered.increment();
-        let last = unreached.entry(region).or_default();
-        last.next_ms = clock.up_ms() + LEAVE_TO_DELEGATE.after_ms(last.tries);
-        last.tries = last.tries.saturating_add(1);
+        let last = unreached.entry(region).or_insert(Unreached { pause: LEAVE_TO_DELEGATE, next_ms: 0 });
+        last.next_ms = clock.up_ms() + millis(last.pause.advance());
     }
 
     /// The regions on which there is no lease, or one that ends within this time.
@@ -284,7 +281,7 @@ impl Leases {
                 return true;
             }
         }
-        let mut nodes = view.borrow().nearest(|claim| claim.region == region.as_str());
+        let mut nodes = view.borrow().nearest_in(region.as_str());
         if nodes.is_empty() {
             return false;
         }
@@ -340,23 +337,25 @@ impl Leases {
         let Parts { view, stamps, region, roster, .. } = &self.0.parts;
         let applied = stamps.borrow().clone();
         let roster = Arc::clone(&roster.borrow());
-        let mut regions: BTreeSet<Region> = fence.regions().cloned().collect();
-        regions.extend(applied.iter().map(|(region, _)| region.clone()));
-        // The roster says nothing about a region whose log has not arrived.
-        let is_known = |region: &Region| applied.get(region).is_some() || roster.retired.contains(region);
-        regions.retain(|region| !(is_known(region) && roster.is_closed(region)));
-        // Pure caches keep no log, but an earlier release names their region.
-        regions.retain(|region| is_known(region) || !roster.has_only_caches(region));
         let view = view.borrow();
+        let mut with_durable_nodes =
+            Vec::from_iter(view.members.pops().filter(|pop| pop.durable > 0).map(|pop| &pop.name.region));
+        with_durable_nodes.dedup();
+        let mut regions = BTreeSet::from_iter(with_durable_nodes.into_iter().map(|name| Region::new(name)));
         if view.members.get(&view.me).is_none_or(Member::is_durable) {
             regions.insert(region.clone());
         }
-        let mut claimed =
-            Vec::from_iter(view.members.pops().filter(|pop| pop.durable > 0).map(|pop| &pop.name.region));
-        claimed.dedup();
-        for claimed in claimed {
-            if !regions.iter().any(|region| region.as_str() == claimed) {
-                regions.insert(Region::new(claimed));
+        drop(view);
+
+        // The roster says nothing about a region whose log has not arrived.
+        let is_known = |region: &Region| applied.get(region).is_some() || roster.retired.contains(region);
+        // Pure caches keep no log, but an earlier release names their region.
+        let is_open = |region| {
+            if is_known(region) { !roster.is_closed(region) } else { !roster.has_only_caches(region) }
+        };
+        for region in fence.regions().chain(applied.iter().map(|(region, _)| region)) {
+            if !regions.contains(region) && is_open(region) {
+                regions.insert(region.clone());
             }
         }
         regions

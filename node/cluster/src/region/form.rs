@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::{
     disk::{Disk, Name, Writes},
+    lead::LEARNERS_MAX,
     member::{Member, Running},
     wire::{Promise, Request, Response, State, ask},
 };
@@ -62,7 +63,8 @@ impl Member {
             return;
         }
         // In a region with more nodes than its group takes, this node may stay outside. One answer then spares it asking all.
-        if let Some(other) = self.another(0, 0).filter(|other| ids.contains(other))
+        if ids.len() > LEARNERS_MAX
+            && let Some(other) = self.another(0, 0).filter(|other| ids.contains(other))
             && self.state(other).await.is_some_and(|state| state.group_id.is_some())
         {
             *self.ungrouped_since.lock() = Some(Instant::now());

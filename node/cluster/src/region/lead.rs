@@ -32,7 +32,7 @@ use super::{
 /// The pause between membership changes.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The limit of non-voting members.
-const LEARNERS_MAX: usize = 16;
+pub const LEARNERS_MAX: usize = 16;
 /// A member that left this long ago is released.
 const RELEASE_AFTER: Duration = Duration::from_secs(60);
 /// A member has caught up if it lacks at most this many entries.

@@ -19,7 +19,7 @@ use starling_base::{
     tasks::{Tasks, spawn_blocking},
 };
 use starling_proto::{
-    Backoff, NodeId,
+    Backoff, NodeId, NodeMap,
     members::{Member as Node, Status, View},
     purge::Version,
     roster::Roster,
@@ -83,6 +83,8 @@ pub(super) struct Member {
     /// The highest position reported since this node started. Those entries were committed, even if the reporter has
     /// died or their holders were rolled back.
     pub known: Mutex<Option<Version>>,
+    /// The members whose positions that includes.
+    pub counted: Mutex<NodeMap<Node>>,
     /// Allows votes for a candidate that lacks known entries, because no voter has them.
     pub is_lost: AtomicBool,
     /// The log still lacks entries that were known at the previous tick.
@@ -235,11 +237,11 @@ impl Member {
 
     /// The highest position that any node is known to have applied.
     pub fn known_head(&self) -> Option<Version> {
-        let advertised = {
-            let view = self.view.borrow();
-            view.members.values().filter_map(|node| node.versions.get(&self.settings.region)).max()
-        };
         let mut known = self.known.lock();
+        let members = NodeMap::clone(&self.view.borrow().members);
+        let changed = members.changed_since(&std::mem::replace(&mut self.counted.lock(), members.clone()));
+        let advertised =
+            changed.iter().filter_map(|id| members.get(id)?.versions.get(&self.settings.region)).max();
         *known = (*known).max(advertised).max(self.log.applied());
         *known
     }

@@ -61,9 +61,11 @@ use starling_proto::{
 use tokio::sync::{Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub(crate) use self::propose::CANDIDATES_MAX;
 pub(crate) use self::wire::Linked;
 pub use self::{
     database::{Database, Family, LoadError, Storage, Visit, Write},
+    lead::LEARNERS_MAX,
     rocks::RocksFiles,
     settings::Settings,
     tuning::{NEW_CLUSTER_FILE, Tuning},
@@ -176,6 +178,7 @@ impl Group {
             forming: Mutex::default(),
             ungrouped_since: Mutex::default(),
             known: Mutex::default(),
+            counted: Mutex::default(),
             is_lost: false.into(),
             is_lacking: false.into(),
             is_disk_stalled: false.into(),

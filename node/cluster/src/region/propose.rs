@@ -40,8 +40,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// The bounds of the timeout for a forwarded attempt.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 const ATTEMPT_MAX: Duration = Duration::from_secs(3);
-/// So many nodes take turns at being asked for the leader. All voters are among them, and each costs a connection.
-const ASKED_MAX: usize = 9;
+/// So many nodes of a region take turns at being asked for its leader or a lease. All voters are among them, and each costs a
+/// connection.
+pub(crate) const CANDIDATES_MAX: usize = 9;
 
 enum Attempt {
     Done(Committed),
@@ -231,7 +232,7 @@ impl Member {
         let first = usize::try_from(key % voting.max(1) as u128).unwrap_or_default();
         others[..voting].rotate_left(first);
         others.splice(voting..voting, suspects);
-        others.truncate(ASKED_MAX);
+        others.truncate(CANDIDATES_MAX);
         others.get(attempts.checked_rem(others.len())?).copied()
     }
 

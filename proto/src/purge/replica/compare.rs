@@ -1,6 +1,9 @@
 //! Anti-entropy: choosing peers to compare with, and detecting catch-up.
 
-use std::{collections::BTreeMap, ops::Bound};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use super::{Output, Replica, is_behind};
 use crate::{NodeId, members::mix};
@@ -8,7 +11,7 @@ use crate::{NodeId, members::mix};
 /// Concurrent comparisons.
 pub(super) const COMPARISONS_MAX: usize = 4;
 /// Returned nodes queued for immediate comparison. Others wait for their turn, or until they are ahead.
-pub(super) const RETURNED_MAX: usize = 4;
+const RETURNED_MAX: usize = 4;
 /// A node has this many partners in its PoP, and as many elsewhere. Each has its turn before its idle connection closes.
 pub(super) const PARTNERS: usize = 4;
 
@@ -34,9 +37,7 @@ impl Replica {
             let is_asked =
                 |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.is_neighbour == elsewhere);
             if !self.comparing.iter().any(|(id, compared)| compared.counts && is_asked(id)) {
-                let next =
-                    self.next(elsewhere, |this, id| this.is_idle_partner(id) && this.may_ask(id, now_ms));
-                if let Some(id) = next {
+                if let Some(id) = self.next_partner(elsewhere, |this, id| this.may_ask(id, now_ms)) {
                     self.ask(id, now_ms, out);
                     self.compare_at_ms = now_ms + self.settings.compare_ms;
                 }
@@ -45,7 +46,7 @@ impl Replica {
         if now_ms >= self.compare_at_ms && self.has_room() {
             let turn =
                 if self.has_usable(self.asks_neighbour) { self.asks_neighbour } else { !self.asks_neighbour };
-            if let Some(id) = self.next(turn, |this, id| this.is_idle_partner(id)) {
+            if let Some(id) = self.next_partner(turn, |this, id| !this.comparing.contains_key(id)) {
                 self.asks_neighbour = !turn;
                 self.ask(id, now_ms, out);
                 self.compare_at_ms = now_ms + self.settings.compare_ms;
@@ -53,24 +54,39 @@ impl Replica {
         }
     }
 
-    /// Picks the peers for periodic comparisons. The next nodes by id form a circle, so that no part of the mesh is closed in
-    /// itself. The others are scattered, so that any two nodes are only a few comparisons apart.
-    pub(super) fn choose_partners(&mut self) {
+    /// Queues a comparison out of turn.
+    pub(super) fn compare_soon(&mut self, id: NodeId) {
+        if self.returned.len() < RETURNED_MAX && !self.returned.contains(&id) {
+            self.returned.push_back(id);
+        }
+    }
+
+    /// Picks the peers for periodic comparisons, after these nodes have turned. The next nodes by id form a circle, so that no part
+    /// of the mesh is closed in itself. The others are scattered, so that any two nodes are only a few comparisons apart.
+    pub(super) fn choose_partners(&mut self, turned: &[NodeId]) {
         let me = self.me;
-        for peer in self.peers.values_mut() {
-            peer.is_partner = false;
-        }
         for is_neighbour in [true, false] {
-            let next = self.usable_after(me, is_neighbour).next();
-            let rank = |id: NodeId| (Some(id) != next, mix(me, id), id);
-            let mut ranked = Vec::from_iter(self.usable_after(me, is_neighbour).map(rank));
-            if ranked.len() > PARTNERS {
-                ranked.select_nth_unstable(PARTNERS);
-            }
-            for (.., id) in ranked.into_iter().take(PARTNERS) {
-                self.peers.entry(id).and_modify(|peer| peer.is_partner = true);
-            }
+            let is_fit = |id: &NodeId| {
+                self.peers.get(id).is_some_and(|peer| peer.is_usable && peer.is_neighbour == is_neighbour)
+            };
+            let earlier = &self.partners[usize::from(is_neighbour)];
+            // Unless a partner is lost, only a node that has turned can outrank one.
+            let fit: BTreeSet<NodeId> = if earlier.iter().all(is_fit) {
+                earlier.iter().chain(turned).copied().filter(is_fit).collect()
+            } else {
+                self.peers.keys().copied().filter(is_fit).collect()
+            };
+            let next = fit.range(me..).next().or(fit.first()).copied();
+            let mut ranked = Vec::from_iter(fit);
+            ranked.sort_by_cached_key(|id| (Some(*id) != next, mix(me, *id)));
+            ranked.truncate(PARTNERS);
+            ranked.sort_unstable();
+            self.partners[usize::from(is_neighbour)] = ranked;
         }
+    }
+
+    pub(super) fn is_partner(&self, id: &NodeId) -> bool {
+        self.partners.iter().any(|partners| partners.contains(id))
     }
 
     /// A comparison ended.
@@ -120,23 +136,14 @@ impl Replica {
         peer.is_usable && is_due && !self.comparing.contains_key(id)
     }
 
-    /// The next neighbour, or the next node elsewhere, that may be asked, in the order of ids.
-    fn next(&mut self, neighbour: bool, may: impl Fn(&Self, &NodeId) -> bool) -> Option<NodeId> {
-        let last = self.last_asked[usize::from(neighbour)];
-        let next = self.usable_after(last, neighbour).find(|id| may(self, id))?;
-        self.last_asked[usize::from(neighbour)] = next;
+    /// The next partner in this PoP, or elsewhere, that may be asked, in a circle of ids.
+    fn next_partner(&mut self, neighbour: bool, may: impl Fn(&Self, &NodeId) -> bool) -> Option<NodeId> {
+        let kind = usize::from(neighbour);
+        let partners = &self.partners[kind];
+        let (earlier, later) = partners.split_at(partners.partition_point(|id| *id <= self.last_asked[kind]));
+        let next = *later.iter().chain(earlier).find(|id| may(self, id))?;
+        self.last_asked[kind] = next;
         Some(next)
-    }
-
-    /// The usable neighbours, or the usable nodes elsewhere, in a circle of ids that begins after `last`.
-    fn usable_after(&self, last: NodeId, neighbour: bool) -> impl Iterator<Item = NodeId> {
-        let later = self.peers.range((Bound::Excluded(last), Bound::Unbounded));
-        let circle = later.chain(self.peers.range(..=last));
-        circle.filter(move |(_, peer)| peer.is_usable && peer.is_neighbour == neighbour).map(|(id, _)| *id)
-    }
-
-    fn is_idle_partner(&self, id: &NodeId) -> bool {
-        self.peers.get(id).is_some_and(|peer| peer.is_partner) && !self.comparing.contains_key(id)
     }
 
     fn ask(&mut self, with: NodeId, now_ms: u64, out: &mut Vec<Output>) {

@@ -244,6 +244,24 @@ fn in_a_large_mesh_each_node_compares_with_a_few_and_all_are_close() {
 }
 
 #[test]
+fn partners_do_not_depend_on_the_order_in_which_nodes_came_and_went() {
+    let all = view(8, 12, |_| ());
+    let (mut mesh, mut replica) = (View::clone(&all), Replica::new(all.me, ReplicaSettings::default()));
+    let others = Vec::from_iter(all.members.keys().copied().filter(|node| *node != all.me));
+    let mut rng = crate::sim::Rng::new(1);
+    for _ in 0..1_000 {
+        let node = others[rng.below(others.len() as u64) as usize];
+        let status = if rng.below(2) == 0 { Status::Alive } else { Status::Dead };
+        mesh.members.update(&node, |member| member.status = status);
+        let mut fresh = Replica::new(all.me, ReplicaSettings::default());
+        for replica in [&mut replica, &mut fresh] {
+            replica.handle(Input::View(Arc::new(mesh.clone())), 0);
+        }
+        assert_eq!(replica.partners, fresh.partners);
+    }
+}
+
+#[test]
 fn a_node_that_cannot_catch_up_among_returning_nodes_asks_only_its_partners() {
     let mut replica = Replica::new(id(0, 0), ReplicaSettings::default());
     replica.handle(Input::View(view(12, 12, |member| member.status = Status::Suspect)), 0);
@@ -256,7 +274,7 @@ fn a_node_that_cannot_catch_up_among_returning_nodes_asks_only_its_partners() {
         }
         under_way.extend(compares(&replica.handle(Input::Tick, second * 1_000)));
     }
-    assert!(asked.iter().all(|node| replica.peers[node].is_partner), "{} were asked", asked.len());
+    assert!(asked.iter().all(|node| replica.is_partner(node)), "{} were asked", asked.len());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Follows the view, by looking only at the members that have changed.
 
-use super::{Peer, Pop, Replica, compare::RETURNED_MAX};
+use super::{Peer, Pop, Replica};
 use crate::{
     NodeId,
     members::{Member, Status, View},
@@ -11,19 +11,17 @@ impl Replica {
     pub(super) fn see(&mut self, view: &View) {
         let was_elsewhere = self.has_usable(false);
         let earlier = std::mem::replace(&mut self.members, view.members.clone());
-        let (mut has_turned, mut back) = (false, Vec::new());
+        let (mut turned, mut back) = (Vec::new(), Vec::new());
         for id in view.members.changed_since(&earlier) {
             if id == self.me {
                 continue;
             }
             let (before, now) = (earlier.get(&id), view.members.get(&id));
             if before.zip(now).is_none_or(|(before, now)| !stands_alike(before, now)) {
-                let is_alive = |member: &Member| member.status == Status::Alive;
-                if before.zip(now).is_some_and(|(before, now)| !is_alive(before) && is_alive(now)) {
+                if self.turn(id, before, now) {
                     back.push(id);
                 }
-                self.turn(id, before, now);
-                has_turned = true;
+                turned.push(id);
             }
             if let Some((member, peer)) = now.zip(self.peers.get_mut(&id)) {
                 peer.rtt_us = member.rtt_us;
@@ -32,23 +30,19 @@ impl Replica {
                 }
             }
         }
-        if has_turned {
-            self.choose_partners();
+        if !turned.is_empty() {
+            self.choose_partners(&turned);
         }
         // The whole mesh sees a node return, and only its partners call it.
-        for id in back {
-            let is_partner = self.peers.get(&id).is_some_and(|peer| peer.is_partner);
-            if is_partner && self.returned.len() < RETURNED_MAX && !self.returned.contains(&id) {
-                self.returned.push_back(id);
-            }
-        }
+        back.retain(|id| self.is_partner(id));
+        back.into_iter().for_each(|id| self.compare_soon(id));
         if self.usable == [0; 2] || (!was_elsewhere && self.has_usable(false)) {
             self.doubt();
         }
     }
 
-    /// Handles a node that has come, gone, moved, restarted or changed its status.
-    fn turn(&mut self, id: NodeId, before: Option<&Member>, now: Option<&Member>) {
+    /// Handles a node that has come, gone, moved, restarted or changed its status. Returns whether it is alive again.
+    fn turn(&mut self, id: NodeId, before: Option<&Member>, now: Option<&Member>) -> bool {
         let known = before.and_then(|before| self.take_out(id, before));
         let has_restarted = |member: &Member| {
             known.as_ref().is_some_and(|known| known.incarnation < member.profile.incarnation)
@@ -62,7 +56,8 @@ impl Replica {
         }
         let Some(member) = now else {
             self.ahead.remove(&id);
-            return self.returned.retain(|other| *other != id);
+            self.returned.retain(|other| *other != id);
+            return false;
         };
         let (claim, incarnation) = (&member.profile.ticket.claim, member.profile.incarnation);
         let is_usable = member.status == Status::Alive;
@@ -84,6 +79,7 @@ impl Replica {
         nodes.insert(nodes.partition_point(|other| *other < id), id);
         self.usable[usize::from(peer.is_neighbour)] += usize::from(is_usable);
         self.peers.insert(id, peer);
+        is_back
     }
 
     fn take_out(&mut self, id: NodeId, member: &Member) -> Option<Peer> {

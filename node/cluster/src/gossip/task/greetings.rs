@@ -13,7 +13,6 @@ use super::{
     super::{peer_manager::Step, probes::DialReason},
     ROSTER_MAX, Task, VerifiedHello,
 };
-use crate::adapters::HELD_BACK;
 
 impl Task {
     /// Somebody greeted this node over the link.
@@ -77,16 +76,23 @@ impl Task {
         }
     }
 
+    /// A greeting that was not sent is tried again like one that failed, but is not worth a message.
+    pub(super) fn on_not_greeted(&mut self, reason: DialReason) {
+        let now = self.clock.now_ms();
+        match reason {
+            DialReason::Seed(seed) => self.seeds.failed(seed, self.is_alone(), now),
+            DialReason::Peer(node) => self.peers.failed(node, now),
+            DialReason::Absent => {}
+        }
+    }
+
     fn seed_failed(&mut self, seed: usize, why: String) {
         let now = self.clock.now_ms();
         let is_alone = self.is_alone();
         self.seeds.failed(seed, is_alone, now);
         let peer = self.seeds.name(seed);
         // All nodes may share one list of peers. A name is still retried, because it may gain other addresses.
-        if !why.ends_with(starling_link::ITSELF)
-            && why != HELD_BACK
-            && self.throttle.should_log("seed", peer, &why, now)
-        {
+        if !why.ends_with(starling_link::ITSELF) && self.throttle.should_log("seed", peer, &why, now) {
             warn!(peer, is_alone, "a seed peer does not answer and will be retried: {why}");
         }
     }
@@ -94,7 +100,7 @@ impl Task {
     fn peer_failed(&mut self, node: NodeId, address: SocketAddr, why: &str) {
         let now = self.clock.now_ms();
         self.peers.failed(node, now);
-        if why != HELD_BACK && self.throttle.should_log("greet", &node.to_string(), why, now) {
+        if self.throttle.should_log("greet", &node.to_string(), why, now) {
             info!(node = self.tickets.name(node), %address, "a node of the mesh does not answer here: {why}");
         }
     }

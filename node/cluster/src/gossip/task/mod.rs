@@ -269,6 +269,7 @@ impl Task {
             ProbeResult::Greeted { reason, address, peer_hello } => {
                 self.on_greeted(reason, address, peer_hello)
             }
+            ProbeResult::NotGreeted(reason) => self.on_not_greeted(reason),
             ProbeResult::Probed { target, via, took } => {
                 self.feed(Input::Probed { target, via, took_us: took.map(micros) });
             }
