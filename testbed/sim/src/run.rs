@@ -7,6 +7,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 use starling_base::{simulation::InjectedBug, tasks::Tasks};
+use starling_cluster::region::LEARNERS_MAX;
 use starling_testbed::chaos::{
     checker::judge,
     history::{Event, Fact, Run},
@@ -35,8 +36,6 @@ const USUAL_COMMAND_MS: u64 = 2_000;
 /// A large mesh starts within about this time.
 const START_MS: u64 = 10_000;
 const IDLE_S: u64 = 6;
-/// A group has so many learners at most.
-const LEARNERS_MAX: usize = 16;
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Verdict {

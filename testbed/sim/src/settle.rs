@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use starling_cluster::region::LEARNERS_MAX;
 use starling_proto::members::Status;
 use starling_testbed::{
     chaos::history::{Event, Fact},
@@ -46,6 +47,8 @@ fn problems(node: &Node) -> Vec<String> {
         .diagnosis()
         .into_iter()
         .chain(node.supervisor.diagnosis())
+        // No healing makes a mesh smaller.
+        .filter(|problem| problem.code != "MeshNearlyFull")
         .map(|problem| problem.text)
         .collect()
 }
@@ -64,7 +67,7 @@ fn defect_of(node: &Node) -> Option<&'static str> {
     let voters = (durable.saturating_sub(1) / 2 * 2 + 1).min(world.plan.limits.voters_max);
     let is_alive = |id| view.members.get(id).is_some_and(|member| member.status == Status::Alive);
     // A large region has nodes outside its group.
-    let is_member = site.is_durable && (group.role != "none" || durable <= 16);
+    let is_member = site.is_durable && (group.role != "none" || durable <= LEARNERS_MAX);
     let demands = [
         (world.nodes().all(|other| is_alive(&other.id)), "does not see all nodes alive"),
         (!is_member || (group.leader.is_some() && group.problem.is_none()), "is in no group with a leader"),
