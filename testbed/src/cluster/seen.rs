@@ -128,6 +128,7 @@ impl Cluster {
             seen.status.versions.values_mut().for_each(String::clear);
             let voters = seen.status.group.as_ref().map_or(0, |group| group.voters.len());
             if !node.is_cache
+                && !seen.stays_outside(node, &nodes)
                 && voters < 3
                 && members.iter().filter(|member| member.region == node.region).count() >= 3
             {
@@ -224,7 +225,7 @@ fn lacks(nodes: &[Node], seen: &[anyhow::Result<NodeView>]) -> Vec<String> {
             lacks.push(format!("{name} knows nothing of the log of {region}"));
         }
         match seen.status.group.as_ref() {
-            _ if node.is_cache => {}
+            _ if node.is_cache || seen.stays_outside(node, nodes) => {}
             None => lacks.push(format!("{name} is in no group")),
             Some(Group { problem: Some(problem), .. }) => lacks.push(format!("{name}: its group: {problem}")),
             Some(Group { leader: Some(leader), .. }) if names.contains(leader.as_str()) => {}
@@ -253,6 +254,17 @@ fn lacks(nodes: &[Node], seen: &[anyhow::Result<NodeView>]) -> Vec<String> {
         }
     }
     lacks
+}
+
+impl NodeView {
+    /// Whether the node is in no group, in a region that may have more nodes than a group takes. Its fence shows whether the
+    /// group works.
+    fn stays_outside(&self, node: &Node, nodes: &[Node]) -> bool {
+        const LEARNERS_MAX: usize = 16;
+        let durable = nodes.iter().filter(|other| other.region == node.region && !other.is_cache);
+        self.status.group.as_ref().is_some_and(|group| group.role == "none" && group.problem.is_none())
+            && durable.count() > LEARNERS_MAX + 1
+    }
 }
 
 impl Peers {
@@ -408,6 +420,17 @@ mod tests {
         ];
         for (expected, told) in cases {
             assert!(told.contains(expected), "{told:?} does not say {expected:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_node_of_a_large_region_may_stay_outside_its_group() {
+        for (topology, count) in [("three-regions", 1), ("hundred-nodes", 0)] {
+            let nodes = state(topology).nodes;
+            let mut seen = settled(&nodes);
+            let outside = Group { role: "none".to_owned(), ..Group::default() };
+            seen[2].as_mut().expect("it says something").status.group = Some(outside);
+            assert_eq!(lacks(&nodes, &seen).len(), count, "{topology}");
         }
     }
 
