@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use starling_base::tasks::Tasks;
-use starling_link::{AskErrorKind, Caller, Greeting, Peer, Report};
+use starling_link::{AskErrorKind, Caller, Carrier, Greeting, Peer, Report};
 use starling_proto::{
     Backoff, NodeId,
     members::{Addresses, View},
@@ -107,7 +107,8 @@ impl Prober {
         Ok((reply == Some(Reply::PongOf(node, true))).then_some(took))
     }
 
-    /// Returns the reply and its latency. Retries while the local limit of calls is reached.
+    /// Returns the reply and its latency. Retries while the local limit of calls is reached, unless the link may be spacing
+    /// out the calls to that peer on purpose.
     async fn ask(
         &self,
         peer: Peer,
@@ -116,6 +117,7 @@ impl Prober {
     ) -> Result<(Option<Reply>, Duration), NotSent> {
         let give_up = Instant::now() + timeout;
         let mut pause = PING_AGAIN;
+        let is_spaced = peer.carrier == Carrier::Quic && !self.view.borrow().is_small();
         loop {
             let asked = Instant::now();
             match self.link.call(peer, call.clone(), timeout).await {
@@ -124,7 +126,7 @@ impl Prober {
                     return Err(NotSent);
                 }
                 Err(error) if error.kind != AskErrorKind::Full => return Ok((None, asked.elapsed())),
-                Err(_) if Instant::now() >= give_up => return Err(NotSent),
+                Err(_) if is_spaced || Instant::now() >= give_up => return Err(NotSent),
                 Err(_) => tokio::time::sleep_until(give_up.min(Instant::now() + pause.advance())).await,
             }
         }

@@ -133,7 +133,7 @@ impl Inner {
     async fn serve_tcp(self: Arc<Self>, stream: TcpStream, address: SocketAddr, handshake: ConnectionPermit) {
         dial::prepare(&stream);
         let acceptor = TlsAcceptor::from(self.tls.server.clone());
-        let within = self.patient_connect_timeout();
+        let within = self.patient_connect_timeout(None);
         let deadline = Instant::now() + within;
         let tls =
             match timeout_at(deadline, acceptor.accept(BufReader::with_capacity(READ_BYTES, stream))).await {
@@ -222,7 +222,7 @@ impl Inner {
 
     async fn serve_quic(self: Arc<Self>, incoming: quinn::Incoming, handshake: ConnectionPermit) {
         let address = incoming.remote_address();
-        let within = self.patient_connect_timeout();
+        let within = self.patient_connect_timeout(None);
         let connected = timeout(within, async { incoming.accept()?.await }).await;
         let Ok(Ok(connection)) = connected else {
             return self.auth.log_rejection(address, None, &HandshakeError::Late);

@@ -251,7 +251,8 @@ impl Inner {
         within: Duration,
     ) -> Result<wire::Reply, AskError> {
         self.ration(to, call)?;
-        let late_max = self.patient_connect_timeout();
+        let peer = self.peers.of(to.id);
+        let late_max = self.patient_connect_timeout(Some(&peer));
         if within >= late_max {
             return self.send_call(to, call, within).await;
         }
@@ -263,7 +264,7 @@ impl Inner {
             return reply;
         }
         self.late_calls.start_until(&self.stopping, timeout_at(ends, sent));
-        Err(self.timed_out(&self.peers.of(to.id), within))
+        Err(self.timed_out(&peer, within))
     }
 
     fn send_owned_call(
@@ -353,7 +354,7 @@ impl Inner {
         if !self.starvation.admits(Lane::Greetings) {
             return Err(nobody(AskErrorKind::Full));
         }
-        let within = self.patient_connect_timeout();
+        let within = self.patient_connect_timeout(None);
         let (mut framed, id) = self.dial_tcp(address, expected, within).await.map_err(nobody)?;
         let peer = self.peers.of(id);
         framed.belongs_to(&peer);

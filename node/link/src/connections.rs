@@ -183,8 +183,11 @@ impl Inner {
         of: Use,
     ) -> Result<(Framed, bool), AskErrorKind> {
         let (shared, place) = peer.quic.place(of, self.fair_share()).ok_or(AskErrorKind::Full)?;
-        let within =
-            if of == Use::Call { self.patient_connect_timeout() } else { self.settings.connect_timeout };
+        let within = if of == Use::Call {
+            self.patient_connect_timeout(Some(peer))
+        } else {
+            self.settings.connect_timeout
+        };
         let opened = timeout(within, async {
             let (connection, is_fresh) = self.quic_connection(peer, shared, address).await?;
             match connection.open_bi().await {

@@ -53,8 +53,11 @@ impl Inner {
         address: SocketAddr,
         control: Option<&ControlPlane>,
     ) -> Result<Framed, AskErrorKind> {
-        let within =
-            if control.is_some() { self.patient_connect_timeout() } else { self.settings.connect_timeout };
+        let within = if control.is_some() {
+            self.patient_connect_timeout(Some(peer))
+        } else {
+            self.settings.connect_timeout
+        };
         let dialled = timeout(within, async {
             let dials = if control.is_some() { &peer.control_dials } else { &peer.dials };
             let _turn = dials.acquire().await;

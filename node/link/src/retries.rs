@@ -41,9 +41,13 @@ impl Retries {
         *self = Self::default();
     }
 
+    pub(super) fn keeps_failing(&self) -> bool {
+        self.failures >= FAILURES_FREE
+    }
+
     /// Whether a call may go now. One that may starts the next pause.
     pub(super) fn admit(&mut self, now: Instant) -> bool {
-        if self.failures < FAILURES_FREE {
+        if !self.keeps_failing() {
             return true;
         }
         if self.next.is_some_and(|next| now < next) {

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::{
     Carrier, Inner, Peer,
     error::{AskError, AskErrorKind},
+    peers::PeerEntry,
     retries,
 };
 
@@ -133,9 +134,12 @@ impl Inner {
         }
     }
 
-    /// The time for a handshake that no client of this node waits for.
-    pub(super) fn patient_connect_timeout(&self) -> Duration {
-        self.settings.connect_timeout * if self.starvation.is_starved() { PATIENCE } else { 1 }
+    /// The time for a handshake that no client of this node waits for. In a large mesh, a peer that keeps failing may be the
+    /// starved side, and would never finish one.
+    pub(super) fn patient_connect_timeout(&self, peer: Option<&PeerEntry>) -> Duration {
+        let may_be_starved = peer.is_none_or(|peer| peer.retries.lock().keeps_failing());
+        let is_patient = self.starvation.is_starved() || (may_be_starved && self.is_in_large_mesh());
+        self.settings.connect_timeout * if is_patient { PATIENCE } else { 1 }
     }
 
     /// Whether a further peer would only make the handshakes that are under way time out. A small mesh has too few peers for that.

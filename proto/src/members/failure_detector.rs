@@ -102,10 +102,13 @@ impl Members {
         let longest_ms = settings.heartbeat_ms.saturating_mul(PROBE_HEARTBEATS_MAX);
         let Some(round) = record.probes.due(now, settings.heartbeat_ms, longest_ms) else { return };
         out.push(Output::Probe { target: node, via: None });
-        // While the node is known to be alive, only the direct path needs probing. In a large mesh, each intermediary that fails
-        // too would ask three more, until all nodes probe one that is merely slow. Its PoP says whether it lives.
-        let is_first_doubt = round == 0 && (is_near || !self.following.has_delegates);
-        if is_first_doubt || record.status == Status::Suspect || is_missed {
+        // In a large mesh, each intermediary that fails too would ask three more, until all nodes probe one that is merely slow.
+        // The summaries of its PoP take every path that an intermediary could.
+        if !is_near && self.following.has_delegates {
+            return;
+        }
+        // While the node is known to be alive, only the direct path needs probing.
+        if round == 0 || record.status == Status::Suspect || is_missed {
             let vias = self.vias(node, round);
             out.extend(vias.into_iter().map(|via| Output::Probe { target: node, via: Some(via) }));
         }

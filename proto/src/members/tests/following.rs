@@ -92,6 +92,15 @@ fn a_starved_follower_stops_listening_and_is_slow_to_begin_again() {
 }
 
 #[test]
+fn no_intermediary_probes_a_node_of_another_pop() {
+    let mut pop = Pop::new();
+    pop.passes(10, &nodes_of_par(9));
+    pop.passes(4, &[]);
+    pop.follower.feed(Input::Missed(id(108)));
+    assert_eq!(pop.follower.probes(), [(id(108), None)]);
+}
+
+#[test]
 fn a_new_delegate_keeps_the_nodes_of_a_pop_until_it_gets_their_roster() {
     let mut pop = Pop::new();
     pop.passes(10, &nodes_of_par(9));
