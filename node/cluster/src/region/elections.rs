@@ -124,6 +124,11 @@ impl Member {
             sleep(pause).await;
             let began = Instant::now();
             let peers = self.peers_that_cannot_call().await;
+            // A starved node answers pings late. In a large mesh, the handshakes of a successor would starve that one too.
+            if !peers.is_empty() && self.wire.is_starved() && !self.view.borrow().is_small() {
+                (has_failed, pause) = (false, CHECK_EVERY);
+                continue;
+            }
             let is_repeated = std::mem::replace(&mut has_failed, !peers.is_empty());
             // A check that fails waits for timeouts, and until the second one has ended no proposal reaches this leader.
             pause = if has_failed { CHECK_EVERY.saturating_sub(began.elapsed()) } else { CHECK_EVERY };

@@ -11,7 +11,7 @@
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join_all;
-use starling_proto::{NodeId, group, members::Status};
+use starling_proto::{Backoff, NodeId, group, members::Status};
 use tokio::time::Instant;
 
 use super::{
@@ -27,6 +27,9 @@ const ASK_MAX: Duration = Duration::from_secs(2);
 const GONE_AFTER: Duration = Duration::from_secs(60);
 /// Older promises are requested again.
 const FRESH: Duration = Duration::from_secs(10);
+/// The pause between two questions to an initiator whose group exists. Most nodes of a large region stay outside the group, and
+/// so go on asking.
+const ASK_AGAIN: Backoff = Backoff::from_millis(2_000, 30_000);
 
 /// The state between attempts.
 #[derive(Default)]
@@ -35,6 +38,15 @@ pub(super) struct Forming {
     seen: Option<(Vec<NodeId>, Instant)>,
     /// When the holder of this node's promise fell silent.
     silent_since: Option<Instant>,
+    /// The promised group, if it exists.
+    formed: Option<Formed>,
+}
+
+struct Formed {
+    epoch: u64,
+    /// When its initiator was last asked.
+    asked: Instant,
+    pause: Backoff,
 }
 
 impl Member {
@@ -211,9 +223,24 @@ impl Member {
             // The attempt predates a restart and will never complete.
             true
         } else {
+            if let Some(formed) = forming.formed.as_mut().filter(|formed| formed.epoch == epoch) {
+                if formed.asked.elapsed() < formed.pause.pause() {
+                    return false;
+                }
+                formed.asked = Instant::now();
+                formed.pause.advance();
+            }
             match ask(&*self.wire, by, &Request::State, ASK_MAX).await {
                 Ok(Response::State(State { group_id, forming: asking, .. })) => {
                     forming.silent_since = None;
+                    forming.formed.take_if(|formed| Some(formed.epoch) != group_id);
+                    if group_id == Some(epoch) {
+                        forming.formed.get_or_insert(Formed {
+                            epoch,
+                            asked: Instant::now(),
+                            pause: ASK_AGAIN,
+                        });
+                    }
                     group_id.map_or(asking != Some(epoch), |group_id| group_id != epoch)
                 }
                 _ => {

@@ -26,6 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     member::{Member, Running},
+    network::FEW_LEARNERS,
     types::{MemberInfo, Membership, Metrics, end, id_and_epoch},
 };
 
@@ -119,7 +120,8 @@ impl Member {
         let mut seen = self.seen(&metrics, leading);
         let bounds = Bounds {
             voters_max: self.settings.voters_max,
-            learners_max: LEARNERS_MAX,
+            // A few are enough to replace voters, and each further one would starve the leader more.
+            learners_max: if self.wire.is_starved() { FEW_LEARNERS } else { LEARNERS_MAX },
             replace_after_ms: millis(self.tuning.replace_after),
             release_after_ms: millis(RELEASE_AFTER),
         };
@@ -141,10 +143,21 @@ impl Member {
         let change = match step {
             Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
             Step::RemoveLearner(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
-            Step::AddLearner(node) => {
-                let region = self.region();
-                let Some((_, member)) = region.iter().find(|(id, _)| *id == node) else { return };
-                ChangeMembers::AddNodes(BTreeMap::from([(node, Self::member_info(member, id_and_epoch))]))
+            // Every entry goes to all nodes of the mesh, so one adds all the learners that fit.
+            Step::AddLearner(_) => {
+                let new = self.region().into_iter().filter(|(id, _)| {
+                    !voters.contains(id)
+                        && !learners.contains(id)
+                        && seen.get(id).is_some_and(|seen| seen.liveness == Liveness::Alive)
+                });
+                let new = new.take(bounds.learners_max - learners.len());
+                let new = BTreeMap::from_iter(
+                    new.map(|(id, member)| (id, Self::member_info(&member, id_and_epoch))),
+                );
+                if new.is_empty() {
+                    return;
+                }
+                ChangeMembers::AddNodes(new)
             }
         };
         self.change(running, leading, change, false);

@@ -28,7 +28,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A vote is on two disks before it is answered.
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// With more learners than this, they get only the heartbeats that they need to know their leader.
-const FEW_LEARNERS: usize = 4;
+pub(super) const FEW_LEARNERS: usize = 4;
+/// The backoff for one of many learners.
+const LEARNER_PAUSE: starling_proto::Backoff = starling_proto::Backoff::from_millis(200, 2_000);
 
 type Failed<E = RaftError<NodeId>> = RPCError<NodeId, MemberInfo, E>;
 
@@ -55,6 +57,8 @@ pub(super) struct PeerClient {
     learner_pause: Duration,
     /// The last heartbeat and when it was sent, if the member has accepted it and nothing else has followed.
     accepted: Option<(Heartbeat, Instant)>,
+    /// Whether Raft has given up the last message before its answer came.
+    is_unanswered: bool,
 }
 
 /// All that a heartbeat says.
@@ -92,6 +96,7 @@ impl RaftNetworkFactory<Types> for Network {
             status: self.status.clone(),
             learner_pause: self.learner_pause,
             accepted: None,
+            is_unanswered: false,
         }
     }
 }
@@ -127,6 +132,33 @@ impl Channel {
 }
 
 impl PeerClient {
+    async fn append(
+        &mut self,
+        mut rpc: AppendEntriesRequest<Types>,
+        limit: Duration,
+    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
+        rpc.leader_commit = self.channel.disk.syncing.visible(rpc.leader_commit);
+        if rpc.entries.is_empty() {
+            return self.beat(rpc, limit).await;
+        }
+        self.accepted = None;
+        if !self.outgoing.as_ref().is_some_and(|outgoing| outgoing.begins(&rpc.entries)) {
+            self.outgoing = Outgoing::new(&rpc.entries).map_err(unreachable)?;
+        }
+        let length = self.outgoing.as_ref().map_or(0, Outgoing::len);
+        let goes_whole = std::mem::take(&mut self.goes_whole);
+        // Raft accepts no partial success at the start of a log, where entries are short anyway.
+        if length > self.sizer.bytes && rpc.prev_log_id.is_some() && !goes_whole {
+            return self.append_in_pieces(rpc, limit).await;
+        }
+        self.sizer.begin();
+        let response = self.channel.append(rpc, limit).await;
+        if !matches!(response, Err(RPCError::Network(_))) {
+            self.sizer.end(length);
+        }
+        response
+    }
+
     /// No quorum counts a learner, so Raft may as well get the answer that the same heartbeat has just had.
     async fn beat(
         &mut self,
@@ -210,31 +242,19 @@ impl PeerClient {
 }
 
 impl RaftNetwork<Types> for PeerClient {
+    /// Raft repeats a message that has timed out at once, and pauses only for an unreachable member. A leader that is too
+    /// busy to read the answers of many learners would thus stay so.
     async fn append_entries(
         &mut self,
-        mut rpc: AppendEntriesRequest<Types>,
+        rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        let limit = option.hard_ttl();
-        rpc.leader_commit = self.channel.disk.syncing.visible(rpc.leader_commit);
-        if rpc.entries.is_empty() {
-            return self.beat(rpc, limit).await;
+        if std::mem::take(&mut self.is_unanswered) && self.is_one_of_many_learners() {
+            return Err(unreachable("the learner did not answer in time".to_owned()));
         }
-        self.accepted = None;
-        if !self.outgoing.as_ref().is_some_and(|outgoing| outgoing.begins(&rpc.entries)) {
-            self.outgoing = Outgoing::new(&rpc.entries).map_err(unreachable)?;
-        }
-        let length = self.outgoing.as_ref().map_or(0, Outgoing::len);
-        let goes_whole = std::mem::take(&mut self.goes_whole);
-        // Raft accepts no partial success at the start of a log, where entries are short anyway.
-        if length > self.sizer.bytes && rpc.prev_log_id.is_some() && !goes_whole {
-            return self.append_in_pieces(rpc, limit).await;
-        }
-        self.sizer.begin();
-        let response = self.channel.append(rpc, limit).await;
-        if !matches!(response, Err(RPCError::Network(_))) {
-            self.sizer.end(length);
-        }
+        self.is_unanswered = true;
+        let response = self.append(rpc, option.hard_ttl()).await;
+        self.is_unanswered = matches!(response, Err(RPCError::Network(_)));
         response
     }
 
@@ -266,7 +286,10 @@ impl RaftNetwork<Types> for PeerClient {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(PAUSE))
+        if !self.is_one_of_many_learners() {
+            return Backoff::new(std::iter::repeat(PAUSE));
+        }
+        Backoff::new((0..).map(|failures| LEARNER_PAUSE.after(failures)))
     }
 }
 

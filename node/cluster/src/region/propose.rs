@@ -18,6 +18,7 @@ use starling_proto::{
     Backoff, NodeId, UnixMs,
     members::Status,
     purge::{Change, EntryId, Version},
+    roster,
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
 use tokio::{
@@ -276,6 +277,13 @@ impl Member {
         // Purges expire by this time, so a proposer's slow clock must not shorten their retention.
         let at_ms = at_ms.max(self.clock.wall_ms());
         let setting = match change {
+            // All nodes of a new mesh enrol at once. One by one, each would cost the whole mesh a round of pushes. The few
+            // that are under way cannot take the roster far beyond its limit.
+            Change::Record(record, _)
+                if record.kind == roster::NODE && self.log.catalog().admits(change).is_ok() =>
+            {
+                None
+            }
             Change::Service(_) | Change::Record(..) => match self.make_room(change, deadline).await {
                 Ok(setting) => Some(setting),
                 Err(attempt) => {

@@ -113,6 +113,11 @@ pub(crate) struct Lost {
 /// The transport to other nodes. Tests substitute one that they can partition.
 pub(crate) trait Wire: Send + Sync + 'static {
     fn call(&self, to: NodeId, call: Call, timeout: Duration) -> BoxFuture<'static, Result<Reply, Lost>>;
+
+    /// Whether this node is short of CPU.
+    fn is_starved(&self) -> bool {
+        false
+    }
 }
 
 /// The link, to the addresses of the view.
@@ -139,6 +144,10 @@ impl Wire for Linked {
                 why: error.to_string(),
             })
         })
+    }
+
+    fn is_starved(&self) -> bool {
+        self.link.is_starved()
     }
 }
 

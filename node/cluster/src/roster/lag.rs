@@ -85,11 +85,13 @@ impl RosterManager {
         let head =
             replication.replicator.applied(region).filter(|_| self.leads() && replication.leases.has(region));
         let (Some(head), Some(me)) = (head, view.members.get(&view.me)) else { return Vec::new() };
+        let is_starved = replication.link.is_starved();
         for (node, member) in view.reachable() {
             let (goal, ticks) = before.get(node).copied().unwrap_or((head, 0));
             if replication.replicator.reached(node, region) < Some(goal) {
                 let is_heard = me.heard_ms.saturating_sub(view.members.heard_ms(member)) < HEARD_MS;
-                awaited.insert(*node, (goal, ticks + u64::from(is_heard)));
+                // A starved leader is itself the cause, and each record would be a further entry to push.
+                awaited.insert(*node, (goal, ticks + u64::from(is_heard && !is_starved)));
             }
         }
 

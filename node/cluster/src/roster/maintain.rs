@@ -17,6 +17,9 @@ use super::{Parts, RosterManager, TICK, has_live_node};
 const FIRST_TICK: Duration = Duration::from_millis(100);
 /// The longest pause after failed changes. All nodes of a new mesh enrol at once.
 const RETRY_MAX: Duration = Duration::from_secs(8);
+/// A node of a large mesh waits so long for all its leases before it enrols. If all nodes have just started, the leaders
+/// are busy with handshakes until then.
+const AWAIT_LEASES_MAX: Duration = Duration::from_secs(45);
 /// A dead pure cache leaves the roster this long after its leases have expired.
 const CACHE_ABSENT_MAX: Duration = Duration::from_secs(30);
 
@@ -26,12 +29,16 @@ impl RosterManager {
         // The roster with which the previous round began, which the view has followed since.
         let mut settled = (self.roster(), Instant::now());
         let mut retry = Backoff::new(TICK, RETRY_MAX);
+        let started = Instant::now();
         loop {
             let is_enrolled = self.roster().nodes.contains_key(&self.view().me);
             sleep(if is_enrolled { TICK } else { FIRST_TICK }).await;
             let has_leader = replication.group.status().borrow().leader.is_some();
             let has_region = has_leader || replication.leases.held().into_values().any(|is_held| is_held);
-            if !replication.trust.is_caught_up() || !has_region {
+            let awaits_leases = replication.leases.remaining_ms() == 0
+                && started.elapsed() < AWAIT_LEASES_MAX
+                && !self.view().is_small();
+            if !replication.trust.is_caught_up() || !has_region || awaits_leases {
                 continue;
             }
             let mut changed = self.enrol().await.and(self.purge_merged_buckets().await);

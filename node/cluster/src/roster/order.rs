@@ -83,7 +83,14 @@ impl RosterManager {
                     (group.is_stalled() || group.take_latest_commit() > COMMIT_MAX) && self.can_give_way()
                 }
             };
-            if may_have_turned && self.leads() && self.trials_show(!was_slow).await && self.leads() {
+            // Each trial is an entry for all nodes, and pushing it would starve this one further.
+            let is_too_costly = replication.link.is_starved() && !self.view().is_small();
+            if may_have_turned
+                && !is_too_costly
+                && self.leads()
+                && self.trials_show(!was_slow).await
+                && self.leads()
+            {
                 reach(RareBranch::SlowRegion);
                 tracing::warn!(region, is_slow = !was_slow, "the speed of the region's commits has changed");
                 // After a failure, the next round tries again.

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod changing;
+mod crowded;
 mod damage;
 mod draining;
 pub(super) mod faults;

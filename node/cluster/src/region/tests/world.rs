@@ -4,7 +4,10 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -160,6 +163,11 @@ pub struct Net {
     pub old: Mutex<HashSet<NodeId>>,
     /// The first link to carry the entry with this Raft index is cut instead, which clears the field.
     pub breaks_at: Mutex<Option<u64>>,
+    /// Nodes that answer nothing in time.
+    pub late: Mutex<HashSet<NodeId>>,
+    /// The number of group messages, by sender and receiver.
+    pub sent: Mutex<HashMap<(NodeId, NodeId), usize>>,
+    pub are_starved: AtomicBool,
 }
 
 impl Net {
@@ -186,6 +194,7 @@ impl Wire for End {
         Box::pin(async move {
             let lost = |may_have_arrived| Lost { may_have_arrived, why: "cut off".to_owned() };
             net.break_if_due(me, to, &call);
+            *net.sent.lock().entry((me, to)).or_default() += usize::from(matches!(call, Call::Group(_)));
             if net.cut.lock().contains(&(me, to)) {
                 return Err(lost(false));
             }
@@ -203,7 +212,7 @@ impl Wire for End {
                 (Call::Group(bytes), Some(width)) => Duration::from_millis((bytes.len() / width) as u64),
                 _ => Duration::ZERO,
             };
-            if under_way >= limit {
+            if under_way >= limit || net.late.lock().contains(&to) {
                 tokio::time::sleep(limit).await;
                 return Err(lost(true));
             }
@@ -215,6 +224,10 @@ impl Wire for End {
                 false => reply.map_err(|_| lost(true)),
             }
         })
+    }
+
+    fn is_starved(&self) -> bool {
+        self.net.are_starved.load(Relaxed)
     }
 }
 
