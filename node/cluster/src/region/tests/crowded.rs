@@ -69,8 +69,9 @@ async fn a_slow_one_of_many_learners_gets_fewer_messages_and_catches_up_later() 
 async fn one_entry_adds_all_learners() {
     let (world, leader) = ten_nodes(false, FEW_LEARNERS + 1).await;
     let written = world.propose(leader, 1).await.expect("committed").id.version;
-    let added = (1..written.index).filter_map(|index| world.logs[&leader].change(index));
-    assert_eq!(added.filter(|change| matches!(change, Change::Shields(_))).count(), 1);
+    let changes = (1..written.index).filter_map(|index| world.logs[&leader].change(index));
+    let memberships = changes.filter(|change| matches!(change, Change::Shields(_)));
+    assert_eq!(memberships.count(), 2, "the first one has the voters");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
