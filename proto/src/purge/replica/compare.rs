@@ -36,11 +36,11 @@ impl Replica {
             let elsewhere = !self.has_usable(false);
             let is_asked =
                 |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.is_neighbour == elsewhere);
-            if !self.comparing.iter().any(|(id, compared)| compared.counts && is_asked(id)) {
-                if let Some(id) = self.next_partner(elsewhere, |this, id| this.may_ask(id, now_ms)) {
-                    self.ask(id, now_ms, out);
-                    self.compare_at_ms = now_ms + self.settings.compare_ms;
-                }
+            if !self.comparing.iter().any(|(id, compared)| compared.counts && is_asked(id))
+                && let Some(id) = self.next_partner(elsewhere, |this, id| this.may_ask(id, now_ms))
+            {
+                self.ask(id, now_ms, out);
+                self.compare_at_ms = now_ms + self.settings.compare_ms;
             }
         }
         if now_ms >= self.compare_at_ms && self.has_room() {
