@@ -53,8 +53,8 @@ pub struct Bounds {
 /// A change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Take a node in as a learner.
-    AddLearner(NodeId),
+    /// Take nodes in as learners. Every change goes to all nodes of the mesh, so one adds all that fit.
+    AddLearners(BTreeSet<NodeId>),
     /// Let a learner go.
     RemoveLearner(NodeId),
     /// These vote from now on; who voted before is a learner then.
@@ -82,8 +82,10 @@ pub fn next_change(
     if let Some(gone) = learners.iter().find(|node| is_gone(node)) {
         return Some(Step::RemoveLearner(*gone));
     }
-    let new = seen.keys().find(|node| is_there(node) && !voters.contains(*node) && !learners.contains(*node));
-    new.copied().filter(|_| learners.len() < bounds.learners_max).map(Step::AddLearner)
+    let is_new = |node: &NodeId| is_there(node) && !voters.contains(node) && !learners.contains(node);
+    let room = bounds.learners_max.saturating_sub(learners.len());
+    let new: BTreeSet<NodeId> = seen.keys().copied().filter(is_new).take(room).collect();
+    (!new.is_empty()).then_some(Step::AddLearners(new))
 }
 
 /// Returns the desired voters.
@@ -213,7 +215,10 @@ mod tests {
         for steps in 0..100 {
             match next_change(me, voters, learners, seen, BOUNDS) {
                 None => return steps,
-                Some(Step::AddLearner(node)) => assert!(learners.insert(node) && !voters.contains(&node)),
+                Some(Step::AddLearners(new)) => {
+                    assert!(new.is_disjoint(learners) && new.is_disjoint(voters));
+                    learners.extend(new);
+                }
                 Some(Step::RemoveLearner(node)) => assert!(learners.remove(&node)),
                 Some(Step::SetVoters(new)) => {
                     learners.extend(voters.difference(&new));

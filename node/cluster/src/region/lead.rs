@@ -143,14 +143,8 @@ impl Member {
         let change = match step {
             Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
             Step::RemoveLearner(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
-            // Every entry goes to all nodes of the mesh, so one adds all the learners that fit.
-            Step::AddLearner(_) => {
-                let new = self.region().into_iter().filter(|(id, _)| {
-                    !voters.contains(id)
-                        && !learners.contains(id)
-                        && seen.get(id).is_some_and(|seen| seen.liveness == Liveness::Alive)
-                });
-                let new = new.take(bounds.learners_max - learners.len());
+            Step::AddLearners(nodes) => {
+                let new = self.region().into_iter().filter(|(id, _)| nodes.contains(id));
                 let new = BTreeMap::from_iter(
                     new.map(|(id, member)| (id, Self::member_info(&member, id_and_epoch))),
                 );
