@@ -100,6 +100,12 @@ impl Records {
         }
     }
 
+    /// The same records, changed through another function.
+    #[doc(hidden)]
+    pub fn with_commit(&self, commit: Commit) -> Self {
+        Self { commit, ..self.clone() }
+    }
+
     /// The catalog now. It is at least as new as any stamp that was taken before this call.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.borrow())

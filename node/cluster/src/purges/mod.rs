@@ -51,7 +51,6 @@ use starling_base::{
 use starling_proto::{
     NodeId,
     purge::{Change, Entry, EntryId, Purge, Versions},
-    roster,
 };
 use starling_store::{Logs, Store};
 use tokio::time::Instant;
@@ -73,9 +72,6 @@ use self::{
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// An accepted purge is retried for at least this long, because no caller will send it again.
 const ACCEPTED_TIMEOUT: Duration = Duration::from_secs(60);
-/// Nobody waits for a node's own record in the roster, and all nodes of a new mesh write theirs at once. If they turned from a
-/// busy leader to other regions, each would cost several handshakes and entries.
-const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 const ACCEPTED_MAX: usize = 1_024;
 /// Accepted purges get this long to finish at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -179,22 +175,19 @@ impl Purges {
 
     /// Returns a function that commits a change of the catalog, and waits until this node has applied it.
     pub fn committer(&self) -> records::Commit {
+        self.committer_within(TIMEOUT)
+    }
+
+    pub(crate) fn committer_within(&self, timeout: Duration) -> records::Commit {
         let this = self.clone();
         Arc::new(move |change| {
             let this = this.clone();
             Box::pin(async move {
-                let timeout = if this.enrols_in_large_mesh(&change) { ENROL_TIMEOUT } else { TIMEOUT };
                 this.require_applied(
                     &this.commit(change, None, Instant::now() + timeout, Regions::Any).await?,
                 )
             })
         })
-    }
-
-    fn enrols_in_large_mesh(&self, change: &Change) -> bool {
-        let LogParts { me, replication, .. } = &self.0.parts;
-        matches!(change, Change::Record(record, _) if record.kind == roster::NODE && record.key == me.to_string())
-            && replication.as_ref().is_some_and(|replication| !replication.view.borrow().is_small())
     }
 
     /// Commits a change that must not go into another region's log, and waits until this node has applied it.

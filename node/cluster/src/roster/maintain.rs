@@ -20,6 +20,9 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 /// A node of a large mesh waits so long for all its leases before it enrols. If all nodes have just started, the leaders
 /// are busy with handshakes until then.
 const AWAIT_LEASES_MAX: Duration = Duration::from_secs(45);
+/// Nobody waits for a node's own record in the roster, and all nodes of a large new mesh write theirs at once. If they turned
+/// from a busy leader to other regions, each would cost several handshakes and entries.
+const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A dead pure cache leaves the roster this long after its leases have expired.
 const CACHE_ABSENT_MAX: Duration = Duration::from_secs(30);
 
@@ -35,13 +38,10 @@ impl RosterManager {
             sleep(if is_enrolled { TICK } else { FIRST_TICK }).await;
             let has_leader = replication.group.status().borrow().leader.is_some();
             let has_region = has_leader || replication.leases.held().into_values().any(|is_held| is_held);
-            let awaits_leases = replication.leases.remaining_ms() == 0
-                && started.elapsed() < AWAIT_LEASES_MAX
-                && !self.view().is_small();
-            if !replication.trust.is_caught_up() || !has_region || awaits_leases {
+            if !replication.trust.is_caught_up() || !has_region {
                 continue;
             }
-            let mut changed = self.enrol().await.and(self.purge_merged_buckets().await);
+            let mut changed = self.enrol(started).await.and(self.purge_merged_buckets().await);
             if settled.1.elapsed() >= TICK {
                 let earlier = std::mem::replace(&mut settled, (self.roster(), Instant::now())).0;
                 changed = changed.and(self.update_others(&earlier).await);
@@ -57,9 +57,13 @@ impl RosterManager {
     }
 
     /// Writes this node's record if it is missing or outdated. A durable node also reopens its retired region.
-    async fn enrol(&self) -> Result<(), CommitError> {
-        let Parts { records, services, settings, .. } = &self.0.parts;
+    async fn enrol(&self, started: Instant) -> Result<(), CommitError> {
+        let Parts { replication, purges, records, services, settings, .. } = &self.0.parts;
         let (view, roster) = (self.view(), self.roster());
+        if !view.is_small() && replication.leases.remaining_ms() == 0 && started.elapsed() < AWAIT_LEASES_MAX
+        {
+            return Ok(());
+        }
         let Some(me) = view.members.get(&view.me).filter(|me| me.status == Status::Alive) else {
             return Ok(());
         };
@@ -79,7 +83,9 @@ impl RosterManager {
             records.set(RETIRED, settings.region.as_str(), None, None).await?;
         }
         if roster.nodes.get(&view.me) != Some(&own) {
-            self.write(view.me, Some(own)).await?;
+            let patient = records.with_commit(purges.committer_within(ENROL_TIMEOUT));
+            let records = if view.is_small() { records } else { &patient };
+            records.set(NODE, &view.me.to_string(), Some(own.to_string()), None).await?;
         }
         Ok(())
     }
