@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use starling_base::tasks::Tasks;
-use starling_link::{AskErrorKind, Caller, Carrier, Greeting, Peer, Report};
+use starling_link::{AskErrorKind, Caller, Greeting, Peer, Report};
 use starling_proto::{
     Backoff, NodeId,
     members::{Addresses, View},
@@ -117,7 +117,7 @@ impl Prober {
     ) -> Result<(Option<Reply>, Duration), NotSent> {
         let give_up = Instant::now() + timeout;
         let mut pause = PING_AGAIN;
-        let is_spaced = peer.carrier == Carrier::Quic && !self.view.borrow().is_small();
+        let is_spaced = self.link.spaces_out(peer, &call);
         loop {
             let asked = Instant::now();
             match self.link.call(peer, call.clone(), timeout).await {

@@ -25,6 +25,14 @@ pub trait Caller: Send + Sync + 'static {
     fn is_starved(&self) -> bool {
         false
     }
+    /// Whether it is [starved](Self::is_starved) among so many peers that work for each of them would keep it so.
+    fn is_starved_in_large_mesh(&self) -> bool {
+        false
+    }
+    /// Whether the link refuses such a call as `Full` on purpose for a while, once its peer keeps failing.
+    fn spaces_out(&self, _to: Peer, _call: &Call) -> bool {
+        false
+    }
 }
 
 impl Caller for Link {
@@ -50,5 +58,13 @@ impl Caller for Link {
 
     fn is_starved(&self) -> bool {
         self.0.starvation.is_starved()
+    }
+
+    fn is_starved_in_large_mesh(&self) -> bool {
+        self.0.is_starved_in_large_mesh()
+    }
+
+    fn spaces_out(&self, to: Peer, call: &Call) -> bool {
+        self.0.spaces_out(to, call)
     }
 }

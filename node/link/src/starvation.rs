@@ -144,7 +144,15 @@ impl Inner {
 
     /// Whether a further peer would only make the handshakes that are under way time out. A small mesh has too few peers for that.
     pub(super) fn has_enough_handshakes(&self) -> bool {
-        self.starvation.is_starved() && self.is_in_large_mesh() && self.handshakes.count() >= ACCEPTED_MAX
+        self.is_starved_in_large_mesh() && self.handshakes.count() >= ACCEPTED_MAX
+    }
+
+    pub(super) fn is_starved_in_large_mesh(&self) -> bool {
+        self.starvation.is_starved() && self.is_in_large_mesh()
+    }
+
+    pub(super) fn spaces_out(&self, to: Peer, call: &Call) -> bool {
+        to.carrier == Carrier::Quic && !retries::is_exempt(call) && self.is_in_large_mesh()
     }
 
     fn is_in_large_mesh(&self) -> bool {
@@ -154,7 +162,7 @@ impl Inner {
     /// Refuses a call with a [`Lane`], if it needs a handshake that is not due, or if its peer has just failed again.
     pub(super) fn ration(&self, to: Peer, call: &Call) -> Result<(), AskError> {
         let Some(lane) = Lane::of(call) else { return Ok(()) };
-        let is_spaced = to.carrier == Carrier::Quic && !retries::is_exempt(call) && self.is_in_large_mesh();
+        let is_spaced = self.spaces_out(to, call);
         if !is_spaced && !self.starvation.is_starved() {
             return Ok(());
         }

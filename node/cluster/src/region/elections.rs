@@ -125,7 +125,7 @@ impl Member {
             let began = Instant::now();
             let peers = self.peers_that_cannot_call().await;
             // A starved node answers pings late. In a large mesh, the handshakes of a successor would starve that one too.
-            if !peers.is_empty() && self.wire.is_starved() && !self.view.borrow().is_small() {
+            if !peers.is_empty() && self.wire.is_starved_in_large_mesh() {
                 (has_failed, pause) = (false, CHECK_EVERY);
                 continue;
             }

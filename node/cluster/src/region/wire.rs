@@ -118,6 +118,10 @@ pub(crate) trait Wire: Send + Sync + 'static {
     fn is_starved(&self) -> bool {
         false
     }
+
+    fn is_starved_in_large_mesh(&self) -> bool {
+        false
+    }
 }
 
 /// The link, to the addresses of the view.
@@ -148,6 +152,10 @@ impl Wire for Linked {
 
     fn is_starved(&self) -> bool {
         self.link.is_starved()
+    }
+
+    fn is_starved_in_large_mesh(&self) -> bool {
+        self.link.is_starved_in_large_mesh()
     }
 }
 

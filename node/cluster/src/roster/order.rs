@@ -84,7 +84,7 @@ impl RosterManager {
                 }
             };
             // Each trial is an entry for all nodes, and pushing it would starve this one further.
-            let is_too_costly = replication.link.is_starved() && !self.view().is_small();
+            let is_too_costly = replication.link.is_starved_in_large_mesh();
             if may_have_turned
                 && !is_too_costly
                 && self.leads()
