@@ -66,8 +66,8 @@ fn defect_of(node: &Node) -> Option<&'static str> {
     let durable = world.plan.nodes(|other| other.region == site.region && other.is_durable).len();
     let voters = (durable.saturating_sub(1) / 2 * 2 + 1).min(world.plan.limits.voters_max);
     let is_alive = |id| view.members.get(id).is_some_and(|member| member.status == Status::Alive);
-    // A large region has nodes outside its group.
-    let is_member = site.is_durable && (group.role != "none" || durable <= LEARNERS_MAX);
+    // Nodes stay outside a group only if it has a voter and all its learners.
+    let is_member = site.is_durable && (group.role != "none" || durable <= 1 + LEARNERS_MAX);
     let demands = [
         (world.nodes().all(|other| is_alive(&other.id)), "does not see all nodes alive"),
         (!is_member || (group.leader.is_some() && group.problem.is_none()), "is in no group with a leader"),
