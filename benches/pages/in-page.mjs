@@ -41,7 +41,7 @@ export async function readPaints() {
   };
 }
 
-/** Requests an urgent file during a download, and returns the bytes of the download that arrive until the file has. */
+/** Requests an urgent file during a download, and returns how long it takes and how much of the download arrives meanwhile. */
 export async function overtakeDownload() {
   // This takes two seconds at 5 Mbit/s, in which the server's queues fill.
   const HEAD_START_BYTES = 1_250_000;
@@ -63,11 +63,13 @@ export async function overtakeDownload() {
 
   let hasArrived = false;
   const counting = readUntil(() => hasArrived);
+  const askedMs = performance.now();
   const urgent = await fetch('/urgent.bin', { priority: 'high' });
   await urgent.arrayBuffer();
+  const urgentMs = performance.now() - askedMs;
   hasArrived = true;
 
   const aheadBytes = await counting;
   await reader.cancel();
-  return aheadBytes;
+  return { aheadBytes, urgentMs };
 }

@@ -12,13 +12,13 @@ import { HOST } from './site.mjs';
  * @import { Server } from './servers.mjs'
  * @import { Page } from './site.mjs'
  * @typedef {{firstPaintMs: number, largestPaintMs: number, sentBytes: number, timings: Timing[]}} Load
- * @typedef {{first?: Load, repeated?: Load, aheadBytes?: number}} Measurement
+ * @typedef {{first?: Load, repeated?: Load, aheadBytes?: number, urgentMs?: number}} Measurement
  * @typedef {Measurement & {link: string, page: string, server: string}} Sample
  */
 
 /** @type {(tab: Tab, server: Server, page: Page) => Promise<Measurement>} */
 export async function measure(tab, server, page) {
-  if (page.name === 'urgent') return { aheadBytes: await measureUrgent(tab, server, page) };
+  if (page.name === 'urgent') return measureUrgent(tab, server, page);
 
   const first = await measureLoad(tab, server, page);
   const repeated = await measureLoad(tab, server, page);
@@ -38,16 +38,16 @@ async function measureLoad(tab, server, page) {
   return { ...paints, sentBytes: (await sentBytesOnceQuiet()) - bytesBefore, timings };
 }
 
-/** @type {(tab: Tab, server: Server, page: Page) => Promise<number>} */
+/** @type {(tab: Tab, server: Server, page: Page) => Promise<Measurement>} */
 async function measureUrgent(tab, server, page) {
   await sentBytesOnceQuiet();
   await tab.goto(`https://${HOST}:${server.port}${page.path}`);
-  const aheadBytes = await tab.evaluate(overtakeDownload);
+  const measurement = await tab.evaluate(overtakeDownload);
   await verifiedTimings(tab, server, page, [page.path, '/urgent.bin']);
   assert.equal(countConnections(), 1, 'the two requests did not share one connection');
 
   await leaveSite(tab);
-  return aheadBytes;
+  return measurement;
 }
 
 /**

@@ -9,11 +9,13 @@
 const FIGURES = {
   'first paint, ms': ({ first }) => first?.firstPaintMs,
   'LCP, ms': ({ first }) => first?.largestPaintMs,
+  'last part, ms': ({ first }) => first && Math.max(...first.timings.map((timing) => timing.endMs)),
   'kB sent': ({ first }) => first && first.sentBytes / 1000,
   'repeated: first paint, ms': ({ repeated }) => repeated?.firstPaintMs,
   'repeated: LCP, ms': ({ repeated }) => repeated?.largestPaintMs,
   'repeated: kB sent': ({ repeated }) => repeated && repeated.sentBytes / 1000,
   'kB that go ahead of an urgent response': ({ aheadBytes }) => aheadBytes && aheadBytes / 1000,
+  'urgent response, ms': ({ urgentMs }) => urgentMs,
 };
 
 /**
