@@ -1,4 +1,4 @@
-//! Keeps the first megabytes of a visitor's connection from flooding the queue before a slow link.
+//! Keeps the first megabytes of a visitor's connection from flooding the queue before its link.
 //!
 //! Congestion control finds a link's rate by sending too much. The full queue then delays urgent responses, and lost packets cost
 //! round trips, just while the browser discovers what it needs to paint. So once a queue has shown, the bytes in flight are limited,
@@ -9,17 +9,19 @@
 //! | the rate is steady | one round trip and a short queue |
 //! | the rate rises | half as much again, since the delay may be jitter |
 //!
-//! The limit ends for good after a page's worth of bytes, on a fast path, and behind a queue of other traffic.
+//! The limit ends for good after a page's worth of bytes, on a very fast path, and behind a queue of other traffic.
 
 use std::time::{Duration, Instant};
 
 const PAGE_BYTES: u64 = 2 << 20;
 /// The first round trips tell too little of the rate.
 const LIMIT_BYTES_MIN: u64 = 64 << 10;
-/// A path that holds more carries a page within a few round trips.
-const LIMIT_BYTES_MAX: u64 = 256 << 10;
-/// Radio links and delayed acknowledgements need a queue of this length.
-const QUEUE_TIME_MIN: Duration = Duration::from_millis(25);
+/// A path that holds more carries a page within two round trips.
+const LIMIT_BYTES_MAX: u64 = PAGE_BYTES / 2;
+/// Delayed acknowledgements and the node's own timers need a queue of this length.
+const QUEUE_TIME_MIN: Duration = Duration::from_millis(10);
+/// Mobile links deliver in bursts, and need a queue of this length. A path with a short round trip is not one of them.
+const MOBILE_QUEUE_TIME: Duration = Duration::from_millis(25);
 /// A long queue that outlasts this many round trips is made by other traffic, against which the connection must hold its own.
 const FOREIGN_QUEUE_ROUND_TRIPS: u32 = 3;
 
@@ -73,9 +75,10 @@ impl FlightLimit {
         }
 
         let queue = rtt.saturating_sub(rtt_min);
-        let short_queue = (rtt_min / 4).max(QUEUE_TIME_MIN);
+        let short_queue = (rtt_min / 2).clamp(QUEUE_TIME_MIN, MOBILE_QUEUE_TIME).max(rtt_min / 4);
+        let long_queue = 2 * short_queue.max(MOBILE_QUEUE_TIME);
         self.has_met_queue |= queue > short_queue / 2;
-        self.long_queue_since = (queue > 2 * short_queue).then(|| self.long_queue_since.unwrap_or(now));
+        self.long_queue_since = (queue > long_queue).then(|| self.long_queue_since.unwrap_or(now));
         let is_queue_foreign =
             self.long_queue_since.is_some_and(|since| now > since + FOREIGN_QUEUE_ROUND_TRIPS * rtt);
 
@@ -95,10 +98,15 @@ mod tests {
 
     /// The limit after one sample for each 100 ms, on a path whose shortest round trip is that long.
     fn limit_after(total_bytes: u64, rates_and_rtts_ms: &[(u64, u64)]) -> Option<u64> {
-        let rtt_min = Duration::from_millis(100);
+        limit_on_path(100, total_bytes, rates_and_rtts_ms)
+    }
+
+    /// The limit after one sample for each of the path's shortest round trips.
+    fn limit_on_path(rtt_min_ms: u64, total_bytes: u64, rates_and_rtts_ms: &[(u64, u64)]) -> Option<u64> {
+        let rtt_min = Duration::from_millis(rtt_min_ms);
         let mut now = Instant::now();
         let mut limit = FlightLimit::default();
-        for &(rate, rtt_ms) in [(0, 100)].iter().chain(rates_and_rtts_ms) {
+        for &(rate, rtt_ms) in [(0, rtt_min_ms)].iter().chain(rates_and_rtts_ms) {
             now += rtt_min;
             limit.observe(Sample { total_bytes, rate, rtt: Duration::from_millis(rtt_ms) }, now);
         }
@@ -113,9 +121,17 @@ mod tests {
     }
 
     #[test]
-    fn a_download_a_fast_path_a_foreign_queue_and_an_unknown_rate_have_no_limit() {
+    fn a_broadband_link_keeps_a_limit_with_a_queue_that_fits_its_round_trip() {
+        for (rtt_min_ms, expected) in [(10, 120_000), (20, 180_000), (40, 360_000), (60, 510_000)] {
+            let limit = limit_on_path(rtt_min_ms, 1 << 20, &[(6_000_000, rtt_min_ms + 40); 20]);
+            assert_eq!(limit, Some(expected), "{rtt_min_ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_download_a_very_fast_path_a_foreign_queue_and_an_unknown_rate_have_no_limit() {
         assert_eq!(limit_after(3 << 20, &[(800_000, 130)]), None);
-        assert_eq!(limit_after(1 << 20, &[(2_000_000, 100), (800_000, 130)]), None);
+        assert_eq!(limit_after(1 << 20, &[(8_000_000, 100), (800_000, 130)]), None);
         assert_eq!(limit_after(1 << 20, &[(800_000, 200); 8]), None);
         assert_eq!(limit_after(1 << 20, &[(0, 130)]), None);
     }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// Unsent bytes last for up to this long.
 const UNSENT_TIME: Duration = Duration::from_millis(32);
+/// The same while a page loads. Slow start makes the window much larger than the link, and a browser finds urgent parts late.
+const PAGE_UNSENT_TIME: Duration = Duration::from_millis(8);
 const UNSENT_BYTES_MIN: usize = 16 << 10;
 const UNSENT_BYTES_MAX: usize = 512 << 10;
 const FULL_RECORD_BYTES: usize = 16 << 10;
@@ -20,12 +22,11 @@ pub struct Path {
 }
 
 impl Path {
-    /// The bytes that may wait to be sent. They are a power of two, so that they change seldom.
-    fn unsent_bytes(&self) -> usize {
+    /// The bytes that last for this time. They are a power of two, so that they change seldom.
+    fn unsent_bytes(&self, time: Duration) -> usize {
         // A near client that is busy acknowledges late, which does not make its link slow.
         let rtt = self.rtt.min(4 * self.rtt_min);
-        let bytes =
-            u128::from(self.congestion_window_bytes) * UNSENT_TIME.as_micros() / rtt.as_micros().max(1);
+        let bytes = u128::from(self.congestion_window_bytes) * time.as_micros() / rtt.as_micros().max(1);
         1 << bytes.clamp(UNSENT_BYTES_MIN as u128, UNSENT_BYTES_MAX as u128).ilog2()
     }
 }
@@ -43,7 +44,12 @@ impl TcpBuffers {
     pub const LARGEST: Self = Self { unsent_bytes: UNSENT_BYTES_MAX };
 
     pub fn of(path: &Path) -> Self {
-        Self { unsent_bytes: path.unsent_bytes() }
+        Self { unsent_bytes: path.unsent_bytes(UNSENT_TIME) }
+    }
+
+    /// The smaller sizes for the first bytes of a connection.
+    pub fn for_page(path: &Path) -> Self {
+        Self { unsent_bytes: path.unsent_bytes(PAGE_UNSENT_TIME) }
     }
 
     /// The bytes that are framed for one write.
@@ -86,7 +92,7 @@ impl QuicWindow {
     /// Sizes the window for a path, on which the longest response under way has written `response_bytes`.
     pub fn fit(&mut self, path: &Path, response_bytes: u64) {
         // The bytes behind a lost packet stay in the window for a second round trip.
-        let for_path = (2 * path.congestion_window_bytes).max(path.unsent_bytes() as u64);
+        let for_path = (2 * path.congestion_window_bytes).max(path.unsent_bytes(UNSENT_TIME) as u64);
         // A download also outlasts repeated losses. The parts of a page gain more from a late choice.
         let for_download = response_bytes.min(UNSENT_BYTES_MAX as u64);
         // A window that shrank at once would stay closed to urgent responses, until the excess has left.

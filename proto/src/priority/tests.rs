@@ -155,6 +155,14 @@ fn a_slow_link_gets_short_queues_and_a_fast_one_long_ones() {
 }
 
 #[test]
+fn a_page_gets_shorter_queues_than_a_download_unless_its_client_is_next_door() {
+    let broadband = path(250_000, 25);
+    assert_eq!(TcpBuffers::of(&broadband).unsent_bytes, 256 << 10);
+    assert_eq!(TcpBuffers::for_page(&broadband).unsent_bytes, 64 << 10);
+    assert_eq!(TcpBuffers::for_page(&path(14_480, 0)), TcpBuffers::LARGEST);
+}
+
+#[test]
 fn the_window_of_quic_grows_at_once_and_shrinks_with_what_is_written() {
     let mut window = QuicWindow::INITIAL;
     window.fit(&path(200_000, 100), 0);

@@ -94,9 +94,9 @@ fn a_page_does_not_flood_a_mobile_link() {
 #[test]
 fn the_limit_on_the_flight_keeps_the_rate_of_pages() {
     let mut ratios = Vec::new();
-    for (mbit, rtt_ms) in
-        [(2, 300), (5, 100), (10, 40), (20, 100), (20, 300), (100, 20), (100, 100), (1000, 2)]
-    {
+    let mobile = [(2, 300), (5, 100), (10, 40), (20, 100), (20, 300)];
+    let broadband = [(20, 10), (50, 20), (50, 100), (100, 20), (100, 100), (200, 10), (1000, 2)];
+    for (mbit, rtt_ms) in mobile.into_iter().chain(broadband) {
         for (loss, pause_ms) in [(0.0, 0), (0.01, 0), (0.0, 60)] {
             let path = Path { mbit, rtt_ms, loss, pause_ms, ..NARROW };
             let [limited, free] = [controller_for_visitors(), visitors_without_limit()]
@@ -113,6 +113,16 @@ fn a_page_keeps_its_share_beside_a_download() {
     let outcome =
         Path { mbit: 10, queue_ms: 300, ..NARROW }.carry(&[controller_for_visitors(), cubic()], 3_000_000);
     assert!(outcome.received[0] > 1_200_000, "{outcome:?}");
+}
+
+#[test]
+fn a_page_keeps_its_share_of_a_broadband_link_beside_a_download() {
+    for (rtt_ms, queue_ms) in [(10, 20), (20, 40), (20, 100), (40, 40)] {
+        let path = Path { rtt_ms, queue_ms, ..NARROW };
+        let [limited, free] = [controller_for_visitors(), visitors_without_limit()]
+            .map(|algorithm| path.carry(&[algorithm, cubic()], 3_000_000).received[0]);
+        assert!(limited > free * 9 / 10, "{path:?}: {limited} against {free}");
+    }
 }
 
 #[test]

@@ -98,7 +98,8 @@ impl Pacing {
             // Some sandboxes report zeros.
             Some(tcp::Info { congestion_window_bytes: bytes @ 1.., rtt, rtt_min, .. }) => {
                 let congestion_window_bytes = bytes.min(self.flight.bytes().unwrap_or(u64::MAX));
-                TcpBuffers::of(&Path { congestion_window_bytes, rtt, rtt_min })
+                let path = Path { congestion_window_bytes, rtt, rtt_min };
+                if self.flight.has_ended() { TcpBuffers::of(&path) } else { TcpBuffers::for_page(&path) }
             }
             _ => TcpBuffers::LARGEST,
         };
