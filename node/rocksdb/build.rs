@@ -2,8 +2,8 @@
 //!
 //! `librocksdb-sys` brings the sources, and would compile each of its 342 files by itself, in each profile: most of
 //! that time goes into reading the same headers again. Here fifty files or more are one translation unit, a
-//! way to build that RocksDB supports (its `unity` target), and the library lies in `target/rocksdb`, where
-//! `.cargo/config.toml` has `librocksdb-sys` look for it.
+//! way to build that RocksDB supports (its `unity` target), and the library lies in `target/rocksdb`. The crate in `hook/`
+//! keeps `librocksdb-sys` from compiling its own.
 
 use std::{
     env,
@@ -57,22 +57,21 @@ const QUICKER_GCC: [&str; 5] = [
 ];
 
 fn main() -> Result<()> {
-    println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-changed=build.rs");
-    let Some(directory) = env::var_os("ROCKSDB_LIB_DIR").map(PathBuf::from) else { return Ok(()) };
-    let workspace =
-        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).context("the crate lies in node/rocksdb")?;
-    if directory != workspace.join("target/rocksdb") {
-        return Ok(()); // Somebody's own library.
+    if env::var_os("DEP_ROCKSDB_LIBRARY_IS_MISSING").is_none() {
+        // The user has set `ROCKSDB_LIB_DIR`, or builds from another workspace, which lacks the hook.
+        return Ok(());
     }
     let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     let scratch = PathBuf::from(env::var("OUT_DIR")?);
     if is_optimised() {
-        // As a whole, so that the linker takes nothing from the library of the quick profiles.
-        println!("cargo::rustc-link-lib=static:+whole-archive=rocksdb");
         println!("cargo::rustc-link-search=native={}", scratch.display());
         return build(&sources, &scratch);
     }
+
+    let target = scratch.ancestors().nth(4).context("OUT_DIR is not TARGET/PROFILE/build/CRATE/out")?;
+    let directory = target.join("rocksdb");
+    println!("cargo::rustc-link-search=native={}", directory.display());
     let library = directory.join("librocksdb.a");
     println!("cargo::rerun-if-changed={}", library.display());
     let recipe = recipe(&sources)?;
@@ -86,10 +85,7 @@ fn main() -> Result<()> {
         return Ok(());
     }
     build(&sources, &scratch)?;
-    fs::rename(scratch.join("librocksdb.a"), &library).or_else(|_| {
-        // The target directory may be on another file system.
-        fs::copy(scratch.join("librocksdb.a"), &library).map(drop)
-    })?;
+    fs::rename(scratch.join("librocksdb.a"), &library)?;
     // Cargo watches the library in case it is deleted. One that is newer than this run would start the script again in
     // the next build, and with it the compilation of the whole node.
     File::options().write(true).open(&library)?.set_modified(UNIX_EPOCH + Duration::from_secs(1))?;
@@ -151,9 +147,7 @@ fn compiler(sources: &Path) -> Result<cc::Build> {
         "macos" => {
             build.define("OS_MACOSX", None);
         }
-        other => anyhow::bail!(
-            "RocksDB is not built for {other} here; unset ROCKSDB_LIB_DIR in .cargo/config.toml"
-        ),
+        other => anyhow::bail!("RocksDB is not built for {other} here; set ROCKSDB_COMPILE=1"),
     }
     // Checksums are quick where the processor that is built for is known to help with them.
     let features = env::var("CARGO_CFG_TARGET_FEATURE").unwrap_or_default();
