@@ -41,4 +41,4 @@ pub mod watched;
 
 /// Boxes the future of an `async fn`, so that its own crate compiles it. Otherwise each crate that awaits it compiles it again,
 /// with all that it awaits in turn.
-pub use async_recursion::async_recursion as boxed;
+pub use starling_boxed::boxed;
