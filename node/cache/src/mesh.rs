@@ -66,8 +66,10 @@ starling_proto::settings! {
     pub struct MeshSettings {
         /// Several nodes own a longer object, in ranges of this size. It is a multiple of `store.slice_bytes`.
         shard_bytes: u64 = bytes(1 << 20..1 << 50).default("64MiB"),
-        /// A request is hedged after three times the peer's usual time to accept it, within these two bounds.
-        hedge_min: Duration = internal(|| Duration::from_millis(20)),
+        /// If a peer takes three times as long as usual to accept a request, and at least this long, the node also looks in the
+        /// cache of the next one. A previous owner is skipped after the same time.
+        hedge_min as "hedge_min_ms": Duration = duration().default("20ms"),
+        /// A request is hedged after this long at the latest, unless `hedge_min` is longer.
         hedge_max: Duration = internal(|| Duration::from_millis(250)),
         /// A peer's response head must arrive within this time, even if the peer reports progress.
         answer_timeout: Duration = internal(|| Duration::from_secs(120)),
@@ -173,7 +175,11 @@ impl Mesh {
     pub fn hedge_delay(&self, view: &View, node: NodeId) -> Duration {
         let rtt_us = view.members.get(&node).and_then(|member| member.rtt_us);
         let longest = self.settings.hedge_max + Duration::from_micros(rtt_us.unwrap_or_default().into());
-        self.peers.usual_ack(node).map_or(longest, |usual| usual * 3).clamp(self.settings.hedge_min, longest)
+        self.peers
+            .usual_ack(node)
+            .map_or(longest, |usual| usual * 3)
+            .min(longest)
+            .max(self.settings.hedge_min)
     }
 
     /// How long a previous owner has to accept a request. A shield is more patient, since it would ask the origin next.

@@ -80,12 +80,15 @@ impl MeshBuilder {
         self
     }
 
-    /// Raises the peer timeouts, so that a busy machine cannot change the path of a request.
+    /// Raises the peer timeouts and the delay of hedges, so that a busy machine cannot change the path of a request.
     pub fn patient(self) -> Self {
-        self.toml(
+        let builder = self.toml(
             "[mesh]\nsuspect_after_ms = 30000\ndead_after_ms = 60000\nconnect_timeout_ms = 30000\n\
              ack_timeout_ms = 30000\nsilence_timeout_ms = 30000\n",
-        )
+        );
+        // An earlier release refuses the key.
+        let may_be_earlier = std::env::var_os("STARLING_BINARY").is_some();
+        if may_be_earlier { builder } else { builder.toml("hedge_min_ms = 30000\n") }
     }
 
     /// More arguments of every node.

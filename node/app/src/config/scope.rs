@@ -32,7 +32,7 @@ const SCOPES: &[(&str, Scope, &str)] = &[
     ("mesh", Machine, "secret_file advertise link_quic"),
     ("mesh", Mesh, "connect_timeout ack_timeout silence_timeout connections_max requests_max"),
     ("mesh", Mesh, "heartbeat suspect_after dead_after forget_after previous_ring"),
-    ("mesh", Mesh, "connections_target messages_per_s_max shard_bytes ticket_lifetime"),
+    ("mesh", Mesh, "connections_target messages_per_s_max shard_bytes hedge_min ticket_lifetime"),
     ("limits", Machine, "connections_max misses_max output_rate_max"),
     ("limits", Mesh, "head_bytes_max request_line_bytes_max headers_max body_bytes_max"),
     ("limits", Mesh, "connections_per_address_max streams_max requests_per_connection_max"),

@@ -41,7 +41,6 @@ pub struct Site {
     pub service: Service,
     reads: Vec<&'static str>,
     pub version: AtomicU32,
-    pub requests: AtomicU32,
     /// The methods with which each host's links have been used.
     pub links: Mutex<HashMap<(String, String), Vec<String>>>,
     /// The targets that no visitor should have been able to cause.
@@ -55,7 +54,6 @@ impl Site {
         let reads = service.reads();
         Self {
             service,
-            requests: 0.into(),
             reads,
             version: 0.into(),
             links: Mutex::default(),
@@ -69,7 +67,6 @@ impl Site {
     }
 
     pub fn respond(&self, request: &Received, own_url: &str) -> Reply {
-        self.requests.fetch_add(1, SeqCst);
         let path = resolve(&request.target);
         if path.starts_with("/tenants/other") || parameters(&request.target).any(|one| one == "role=admin") {
             self.escapes.lock().unwrap().push(request.target.clone());

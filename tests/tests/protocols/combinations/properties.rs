@@ -132,10 +132,8 @@ impl Run<'_> {
         let (why, explain) = (predict("why").await, predict("rules/explain").await);
         let is_bare = visit.method == "GET" && visit.head(&self.site.service, &self.host).is_empty();
         let ring = if is_bare { predict("ring").await } else { Value::Null };
-        let requests_before = self.site.requests.load(SeqCst);
         let seen = self.send(visit).await;
         self.report.predictions.push(Prediction {
-            has_reached_origin: self.site.requests.load(SeqCst) > requests_before,
             visit: visit.clone(),
             why,
             explain,

@@ -16,7 +16,6 @@ pub struct Prediction {
     pub explain: Value,
     pub ring: Value,
     pub seen: Seen,
-    pub has_reached_origin: bool,
 }
 
 impl Prediction {
@@ -27,7 +26,7 @@ impl Prediction {
     pub fn check(mut self, site: &Site, log: &Value, report: &mut Report) {
         self.explain["rules"].take();
         self.why["copies"].take();
-        let Self { visit, why, explain, ring, seen, has_reached_origin } = &self;
+        let Self { visit, why, explain, ring, seen } = &self;
         let (response, detail, key) = (&seen.response, &*seen.detail, self.debug("key"));
         report.count("predicted keys", !key.is_empty());
         let mut check = |claim, said: &Value, holds| {
@@ -95,10 +94,7 @@ impl Prediction {
         // Only a part of an object may be stored, and a stale one may be served.
         let is_whole =
             !response.joined("cache-status").contains("fwd=partial") && !detail.starts_with("stale");
-        // A hedge can hit what the same request has just stored at the shield, by way of a slow owner.
-        let is_own_fill =
-            why["cached"] == false && *has_reached_origin && response.joined("cache-status").contains("fwd=");
-        check("6: why predicts a hit", why, !is_whole || is_own_fill || why["cached"] == is_hit(response));
+        check("6: why predicts a hit", why, !is_whole || why["cached"] == is_hit(response));
         if !key.is_empty() {
             check("6: why predicts the key", why, why["key"] == key);
             check(
