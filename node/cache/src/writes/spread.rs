@@ -39,6 +39,8 @@ const PAUSE_PER_NODE: Duration = Duration::from_micros(500);
 /// It also grows with the batches in flight, since each takes a connection to a peer that is slow already.
 const PAUSE_PER_BATCH: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
+// P17 promises that a write is seen within a second. No other timer holds its notice back.
+const _: () = assert!(PAUSE_MAX.as_millis() <= 500, "half of the second is for the notice's way");
 /// A further batch sends no notices, and so goes to the log alone.
 const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// For this long after a write, a peer may not have received its notice. Later the peer judges its own objects, whose
