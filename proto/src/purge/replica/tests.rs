@@ -236,10 +236,10 @@ fn in_a_large_mesh_each_node_compares_with_a_few_and_all_are_close() {
     for (me, own) in &partners {
         assert_eq!(own.len(), 2 * compare::PARTNERS);
         let mut near = BTreeSet::from([*me]);
-        for _ in 0..6 {
+        for _ in 0..4 {
             near = near.iter().flat_map(|node| partners[node].iter().chain([node])).copied().collect();
         }
-        assert_eq!(near.len(), mesh.members.len(), "six comparisons lead to any node");
+        assert_eq!(near.len(), mesh.members.len(), "four comparisons lead to any node");
     }
 }
 
