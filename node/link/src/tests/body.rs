@@ -115,12 +115,12 @@ async fn a_body_dropped_at_its_end_costs_no_connection() {
 
 #[tokio::test]
 async fn a_busy_peer_is_awaited_before_the_head_and_in_the_body() {
-    for carrier in BOTH {
+    let wait_over = async |carrier| {
         let impatient = Settings { silence_timeout: Duration::from_secs(2), ..settings() };
         let start = || Node::start_with(impatient.clone(), Limits::default(), Keypair::generate_ed25519());
         let (client, mut server) = (start().await, start().await);
         let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
-        let long = impatient.silence_timeout * 3 / 2;
+        let long = impatient.silence_timeout * 3;
         let answer = async {
             // This test needs real time to pass.
             tokio::time::sleep(long).await;
@@ -131,8 +131,10 @@ async fn a_busy_peer_is_awaited_before_the_head_and_in_the_body() {
             sender.finish().await
         };
         let ask = async { read(&mut held.answer().await?.body).await };
-        let (whole, sent) = soon(async { tokio::join!(ask, answer) }).await;
+        let both = tokio::time::timeout(2 * long + SOON, async { tokio::join!(ask, answer) });
+        let (whole, sent) = both.await.expect("it ends");
         assert_eq!(whole.expect("it was waited for").len(), 20, "{carrier:?}");
         sent.expect("the requester waits");
-    }
+    };
+    futures_util::future::join_all(BOTH.map(wait_over)).await;
 }
