@@ -1,11 +1,19 @@
 //! Further workers, compiled code and readiness.
 
-use std::{collections::HashSet, fs, os::unix::fs::PermissionsExt};
+use std::{
+    collections::HashSet,
+    fs,
+    os::unix::fs::PermissionsExt,
+    time::{Duration, Instant},
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures_util::future::join_all;
 
 use super::*;
+
+/// The limit of a call's wait for its turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until the node is ready, and returns how many loads have used kept code by then.
 pub(super) async fn precompiled_when_ready(node: &Node) -> Option<f64> {
@@ -21,6 +29,18 @@ fn compiled_files(node: &Node) -> Vec<PathBuf> {
     list(node.data().join("compiled")).flat_map(list).collect()
 }
 
+/// Makes eight calls at once, and returns the bodies. Each must succeed, unless it has really waited out [`TURN_TIMEOUT`].
+async fn call_at_once(node: &Node) -> HashSet<String> {
+    let call = async |_| {
+        let begun = Instant::now();
+        let response = get(node, "/").await;
+        let has_missed_turn =
+            begun.elapsed() >= TURN_TIMEOUT && response.cache_status().contains("function-overload");
+        if has_missed_turn { None } else { Some(response.expect_status(200).text()) }
+    };
+    join_all((0..8).map(call)).await.into_iter().flatten().collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_function_gets_further_workers_which_end_with_its_version() {
     let origin = TestOrigin::start(echo).await;
@@ -28,23 +48,12 @@ async fn a_busy_function_gets_further_workers_which_end_with_its_version() {
     let script = "for (let i = 0; i < 1e6; i++); return new Response(globalThis.id ??= crypto.randomUUID());";
     set(&node, script, &[]).await;
     let wanted = std::thread::available_parallelism().unwrap().get().min(2);
-    // On a busy machine, a call may wait longer for its turn than the node lets it.
-    let had_turn = |response: &Response| !response.cache_status().contains("function-overload");
     until("several workers respond", async || {
-        let responses = join_all((0..8).map(|_| get(&node, "/"))).await;
-        let ids: HashSet<_> = responses
-            .into_iter()
-            .filter(had_turn)
-            .map(|response| response.expect_status(200).text())
-            .collect();
+        let ids = call_at_once(&node).await;
         (ids.len() >= wanted).then_some(()).ok_or(format!("{ids:?}"))
     })
     .await;
-    let (responses, _) = tokio::join!(
-        join_all((0..8).map(|_| get(&node, "/"))),
-        set(&node, "return new Response('new');", &[])
-    );
-    assert!(responses.into_iter().filter(had_turn).all(|response| response.status == 200));
+    tokio::join!(call_at_once(&node), set(&node, "return new Response('new');", &[]));
     node.metric_is("starling_function_workers", &[], 1.0).await;
 }
 
