@@ -4,10 +4,25 @@ use super::*;
 
 /// Changes the mark, and restores the modification time.
 const OVERWRITE: &str = "touch -r $f time; printf X | dd of=$f bs=1 seek=$at conv=notrunc; touch -r time $f";
-/// Changes the mark on the device, and evicts the file from the page cache.
+/// Changes the mark on the device.
 const ROT: &str =
-    "sync -f b; printf X | dd of=b.img bs=1 seek=$(grep -abom1 $mark b.img | cut -d: -f1) conv=notrunc
-    dd if=$f iflag=nocache count=0";
+    "sync -f b; printf X | dd of=b.img bs=1 seek=$(grep -abom1 $mark b.img | cut -d: -f1) conv=notrunc";
+/// Evicts the file from the page cache, and waits until the mark's page has left. The kernel keeps a page while a packet refers to
+/// it, and a core may free the packets that it has sent only when it receives the next one.
+const EVICT: &str = "sync -f b; timeout 60 python3 -c 'import ctypes, mmap, os, socket, sys, time
+file, at = os.open(sys.argv[1], os.O_RDONLY), int(sys.argv[2])
+page = mmap.mmap(file, 1, access=mmap.ACCESS_COPY, offset=at - at % mmap.PAGESIZE)
+address, state = ctypes.byref(ctypes.c_char.from_buffer(page)), ctypes.c_ubyte()
+own, cores = socket.socket(type=socket.SOCK_DGRAM), os.sched_getaffinity(0)
+own.bind((\"127.0.0.1\", 0))
+while True:
+    os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+    assert ctypes.CDLL(None).mincore(address, ctypes.c_size_t(1), ctypes.byref(state)) == 0
+    if not state.value & 1: break
+    for core in cores:
+        os.sched_setaffinity(0, [core])
+        own.sendto(bytes(1), own.getsockname())
+    time.sleep(0.01)' $f $at";
 /// Brings all pages back but that of the mark.
 const LEAVE_HOLE: &str = "python3 -c 'import os, sys
 file, at = os.open(sys.argv[1], os.O_RDONLY), int(sys.argv[2])
@@ -18,16 +33,20 @@ const UNTIL_QUIET: &str = "until [ $(($(date +%s) - $(stat -c %Z $f))) -gt 2 ]; 
 
 /// The mark has a segment that holds no other body.
 const MARK_AT: usize = 1_400_000;
+/// The memory tier keeps no slice of half its size, so the disk has the only copy.
+const SLICE_BYTES: usize = 512 << 10;
 
 fn marked(path: &str) -> Bytes {
     let rest = content(2, if path == "/long" { 24 << 20 } else { MARK_AT });
     [&content(1, MARK_AT)[..], format!("mark{path}").as_bytes(), &rest].concat().into()
 }
 
-async fn start(paths: &[&str]) -> (Machine, Site, Node) {
+/// Starts a node with these further keys of `[store]`, which has stored the paths.
+async fn start(keys: &str, paths: &[&str]) -> (Machine, Site, Node) {
     let (machine, site) = (Machine::start().await, Site::start().await);
     site.origin.answer(|request| Reply::file(request, marked(request.path()), "\"1\""));
-    let node = machine.node().toml(site.config(&store_on(&machine, &["b"]))).start().await;
+    let store = format!("{}\n{keys}", store_on(&machine, &["b"]));
+    let node = machine.node().toml(site.config(&store)).start().await;
     for path in paths {
         node.get(path).await.expect_status(200);
     }
@@ -73,35 +92,29 @@ async fn damage_right_after_a_hit_costs_a_fetch() {
         ("/truncated", "truncate --size $at $f", true),
         ("/zeroed", "truncate --size $at $f; truncate --size 4M $f", true),
         ("/deleted", "rm $f", false),
-        ("/evicted", "sync -f b; dd if=$f iflag=nocache count=0", false),
-        ("/rotten", ROT, true),
-        ("/hole", &format!("{ROT}; {LEAVE_HOLE}"), true),
+        ("/evicted", EVICT, false),
+        ("/rotten", &format!("{ROT}; {EVICT}"), true),
+        ("/hole", &format!("{ROT}; {EVICT}; {LEAVE_HOLE}"), true),
     ];
-    let (machine, site, node) = start(&[&faults.map(|(path, ..)| path)[..], &["/last"]].concat()).await;
-    let mut unnoticed = Vec::new();
+    let paths = [&faults.map(|(path, ..)| path)[..], &["/last"]].concat();
+    let (machine, site, node) = start(&format!("slice_bytes = {SLICE_BYTES}"), &paths).await;
     for (path, fault, is_lost) in faults {
         until_sent_as_file(&node, path).await;
         let (body, before) = (marked(path), site.origin.count(path));
-        let part = node.get_with(path, &[("range", "bytes=262143-2000000")]).await;
-        assert!(part.body == body[262_143..=2_000_000]);
+        let from = SLICE_BYTES - 1;
+        let part = node.get_with(path, &[("range", &format!("bytes={from}-2000000"))]).await;
+        assert!(part.body == body[from..=2_000_000]);
         machine.run(&script(&machine, path, fault).await).await;
         for _ in 0..2 {
             assert!(node.get(path).await.body == body, "{path}");
         }
-        let is_fetched = site.origin.count(path) > before;
-        assert!(is_lost || !is_fetched, "{path}");
-        if is_lost && !is_fetched {
-            unnoticed.push(path);
-        }
+        assert_eq!(site.origin.count(path) > before, is_lost, "{path}");
     }
-    // The kernel may keep a page that it is asked to evict, or evict one so that the node takes its slice into memory. The
-    // damage then misses the copy that is served.
-    assert!(unnoticed.len() <= 2, "the damage has not reached the node: {unnoticed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_download_breaks_off_only_if_what_it_was_sent_is_overwritten() {
-    let ((machine, _site, node), body) = (start(&["/long"]).await, marked("/long"));
+    let ((machine, _site, node), body) = (start("", &["/long"]).await, marked("/long"));
     for (fault, is_whole) in [("touch $f", true), (FREEZE, true), (OVERWRITE, false)] {
         // The other segments alone may satisfy the second wait.
         machine.run(&script(&machine, "/long", UNTIL_QUIET).await).await;
