@@ -36,7 +36,7 @@ async fn a_purge_of_everything_costs_one_request_per_object_and_region() {
     crate::mesh::twelve::assert_one_mesh_with_four_rings(&mesh).await;
 
     let targets: Vec<String> = (0..objects).map(|number| format!("/1k/{number}")).collect();
-    every_node_gets(&mesh, &targets).await;
+    every_node_gets(&mesh, &site, &targets).await;
     assert_per_region(&origin, 0, 2);
 
     let loads: Vec<Load> = mesh
@@ -52,7 +52,7 @@ async fn a_purge_of_everything_costs_one_request_per_object_and_region() {
     let receipt =
         mesh.node("par-2").purge(json!({ "all": true, "wait": "applied", "timeout_ms": 30_000 })).await;
     assert_eq!(receipt["complete"], json!(true), "{receipt}");
-    every_node_gets(&mesh, &targets).await;
+    every_node_gets(&mesh, &site, &targets).await;
     join_all(loads.iter().map(|load| load.goes_on(60))).await;
     for load in loads {
         load.finish().await.expect_whole();
@@ -63,12 +63,13 @@ async fn a_purge_of_everything_costs_one_request_per_object_and_region() {
 }
 
 /// Each node is asked for each object, all nodes at once.
-async fn every_node_gets(mesh: &Mesh, targets: &[String]) {
+async fn every_node_gets(mesh: &Mesh, site: &Site, targets: &[String]) {
     join_all(mesh.running().map(async |node| {
         let mut conn = node.connect().await;
         for target in targets {
             let response = conn.send(&Site::get(target)).await.expect("an answer");
             assert_eq!(response.status, 200, "{target} at {}", node.name());
+            assert_eq!(Some(response.body), site.body(target), "{target} at {}", node.name());
         }
     }))
     .await;

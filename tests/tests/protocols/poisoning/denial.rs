@@ -1,7 +1,7 @@
 //! Cache-poisoned denial of service (CPDoS): one client's error is not served to others, and no client can fill the
 //! node by varying its requests.
 
-use starling_tests::{Node, Received, Reply, Request, TestOrigin};
+use starling_tests::{Node, Received, Reply, Request, TestOrigin, long_mode};
 
 use super::fixture;
 
@@ -129,7 +129,8 @@ async fn variants_without_end_are_bounded() {
     node.get("/page").await.expect_status(200);
     let before = node.rss_peak_bytes();
     let mut connection = node.connect().await;
-    for index in 0..1_000 {
+    let variants = if long_mode() { 5_000 } else { 1_000 };
+    for index in 0..variants {
         let which = format!("v{index}");
         let response =
             connection.send(&Request::get("/page").header("X-Variant", &which)).await.expect("answered");
@@ -140,7 +141,7 @@ async fn variants_without_end_are_bounded() {
     }
     assert!(node.get("/page").await.expect_status(200).text().starts_with("none"));
     let grown = node.rss_peak_bytes() - before;
-    assert!(grown < 128 << 20, "1,000 variants of 256 KiB grew the node by {} MiB", grown >> 20);
+    assert!(grown < 128 << 20, "{variants} variants of 256 KiB grew the node by {} MiB", grown >> 20);
 }
 
 #[tokio::test]
@@ -150,11 +151,12 @@ async fn queries_without_end_are_bounded() {
     node.get("/page?0").await.expect_status(200);
     let before = node.rss_peak_bytes();
     let mut connection = node.connect().await;
-    // 320 MB of objects; the default budget of the memory tier is 64 MiB.
-    for index in 1..1_250 {
+    // At least 320 MB of objects; the default budget of the memory tier is 64 MiB.
+    let objects = if long_mode() { 5_000 } else { 1_250 };
+    for index in 1..objects {
         let response = connection.send(&Request::get(&format!("/page?{index}"))).await.expect("answered");
         assert_eq!(response.status, 200);
     }
     let grown = node.rss_peak_bytes() - before;
-    assert!(grown < 192 << 20, "320 MB of objects grew the node by {} MiB", grown >> 20);
+    assert!(grown < 192 << 20, "{objects} objects of 256 KiB grew the node by {} MiB", grown >> 20);
 }
