@@ -1,6 +1,6 @@
 //! Tests of several edges that call each other directly within one process.
 //!
-//! Each file covers one topic, using `fixture` and `origin`.
+//! Each file covers one topic, using `fixture` and `origin`. `standalone` has the tests of one edge alone.
 
 mod caching;
 mod derived;
@@ -18,6 +18,7 @@ mod reload;
 mod services;
 mod shards;
 mod shields;
+mod standalone;
 mod targets;
 mod trust;
 mod upstream;

@@ -1,12 +1,10 @@
-//! End-to-end tests of one node and one origin: storing, revalidation and purges.
+//! The cache of a whole node: its sockets, origins, disks, commands and admin API.
+//!
+//! What needs none of these is tested in `node/edge/src/tests/standalone/`.
 
-mod conditional;
-mod credentials;
 pub(crate) mod encoding;
-mod errors;
 mod fast_path;
 mod growth;
-mod lifetimes;
 mod origins;
 mod popular_text;
 mod purge;
@@ -14,11 +12,7 @@ mod repair;
 mod reuse;
 mod routes;
 mod services;
-mod sharing;
-mod stale;
-mod strangers;
 mod streaming;
-mod transparency;
 
 use starling_tests::{Node, Received, Reply, Request, Response, TestOrigin};
 

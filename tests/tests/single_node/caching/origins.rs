@@ -240,44 +240,10 @@ async fn a_blob_that_differs_from_the_hash_in_its_url_is_not_stored() {
 }
 
 #[tokio::test]
-async fn a_revalidated_page_keeps_the_nonce_of_its_scripts() {
-    let (origin, node) = site(|request| {
-        let (status, nonce) =
-            if request.header("if-none-match").is_some() { (304, "new") } else { (200, "old") };
-        let policy = format!("script-src 'nonce-{nonce}'");
-        let reply = Reply::new(status).header("etag", "\"a\"").header("cache-control", "no-cache");
-        reply.header("content-security-policy", &policy)
-    })
-    .await;
-    for _ in 0..2 {
-        assert_eq!(get(&node, "/").await.header("content-security-policy"), Some("script-src 'nonce-old'"));
-    }
-    assert!(origin.last("/").unwrap().header("if-none-match").is_some());
-}
-
-#[tokio::test]
 async fn two_cookie_lines_reach_the_origin_as_one() {
     let (_origin, node) =
         site(|request| Reply::new(200).body(request.header("cookie").unwrap().to_owned())).await;
     assert_eq!(get_with(&node, "/", &[("cookie", "a=1"), ("cookie", "b=2")]).await.text(), "a=1; b=2");
-}
-
-#[tokio::test]
-async fn a_download_keeps_its_coding_unless_the_origin_negotiates_or_a_rule_objects() {
-    /// `a` in gzip.
-    const PACKED: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\0\x03\x4b\x04\0\x43\xbe\xb7\xe8\x01\0\0\0";
-    let rules = r#"rules = [{ when = 'path_is("/b.gz")', decode = true }, { when = 'path_is("/b.js")', decode = false }]"#;
-    let (_origin, node) = site_with(rules, |request| match request.header("accept-encoding") {
-        None if request.target == "/negotiated.gz" => Reply::cacheable("a"),
-        _ => Reply::cacheable(PACKED).header("content-encoding", "gzip"),
-    })
-    .await;
-    for (target, body) in
-        [("/a.gz", PACKED), ("/a.js", b"a"), ("/b.gz", b"a"), ("/b.js", PACKED), ("/negotiated.gz", b"a")]
-    {
-        assert_eq!(get_with(&node, target, &[("accept-encoding", "gzip")]).await.body, PACKED, "{target}");
-        assert_eq!(get(&node, target).await.body, body, "{target}");
-    }
 }
 
 #[tokio::test]
@@ -305,4 +271,16 @@ async fn a_ca_as_text_is_trusted_and_a_renewed_certificate_is_taken_up() {
         new.connect(secure.https(), super::HOST, &["http/1.0"]).await.map_err(|error| error.to_string())
     };
     assert_eq!(until("the new certificate is shown", connect).await.1.as_deref(), Some("http/1.0"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_changes_something_is_never_sent_twice() {
+    let (origin, node) = site(|_| Reply::cacheable("x")).await;
+    // Retries happen when a pooled connection closes during the next request.
+    get(&node, "/warm").await;
+    origin.answer(|_| Reply::drop_connection());
+    let post = Request::new("POST", "/buy").body("one");
+    let response = node.send(post).await;
+    assert!(matches!(response.status, 502 | 504), "{}", response.status);
+    assert_eq!(origin.count("/buy"), 1);
 }

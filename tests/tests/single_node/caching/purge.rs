@@ -1,7 +1,7 @@
 //! Purges: selectors, soft purges, and that purged content never returns (promises P1 and P3).
 
 use serde_json::json;
-use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content, starling};
+use starling_tests::{Node, Reply, Request, TestOrigin, content, starling};
 
 use super::{HOST, get, site};
 
@@ -54,24 +54,6 @@ async fn a_purge_takes_what_it_names_and_nothing_else() {
     }
 }
 
-/// RFC 9875: the response to an unsafe method names the groups to invalidate.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_origin_invalidates_its_own_groups() {
-    let (_origin, node) = site(|request| match (request.method.as_str(), request.path()) {
-        ("POST", _) => Reply::new(204).header("cache-group-invalidation", "\"hats\""),
-        (_, "/hat") => Reply::cacheable("hat").header("cache-groups", "\"hats\", \"all\""),
-        _ => Reply::cacheable("shoe").header("cache-groups", "\"all\""),
-    })
-    .await;
-    for target in ["/hat", "/shoe"] {
-        get(&node, target).await;
-        assert!(get(&node, target).await.is_hit(), "{target}");
-    }
-    node.send(Request::new("POST", "/stock").host(HOST)).await.expect_status(204);
-    assert!(!get(&node, "/hat").await.is_hit());
-    assert!(get(&node, "/shoe").await.is_hit());
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_answers_with_its_place_in_the_log() {
     let (_origin, node) = tagged().await;
@@ -104,38 +86,6 @@ async fn a_soft_purge_validates_and_a_hard_one_forgets() {
     assert_eq!(get(&node, "/a").await.expect_status(200).text(), "hello");
     assert_eq!(asked_with(&origin), None, "hard: the old bytes are not even validated");
     assert_eq!(origin.count("/a"), 3);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_soft_purged_object_outlives_its_origin_and_a_hard_purged_one_does_not() {
-    let (origin, node) = site(|_| Reply::cacheable("old").header("etag", "\"1\"")).await;
-    get(&node, "/soft").await;
-    get(&node, "/hard").await;
-    node.purge(json!({"urls": [format!("http://{HOST}/soft")], "soft": true})).await;
-    node.purge(json!({"urls": [format!("http://{HOST}/hard")]})).await;
-    origin.answer(|_| Reply::drop_connection());
-    assert_eq!(get(&node, "/soft").await.expect_status(200).text(), "old");
-    let hard = get(&node, "/hard").await;
-    assert!(matches!(hard.status, 502 | 504), "{}", hard.status);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_304_to_a_question_from_before_a_purge_brings_nothing_back() {
-    let (origin, node) =
-        site(|request| Reply::file(request, "old".into(), "\"1\"").header("age", "7200")).await;
-    get(&node, "/a").await;
-    let latch = Latch::new();
-    let closed = latch.clone();
-    origin.answer(move |request| Reply::file(request, "old".into(), "\"1\"").head_waits_at(&closed));
-    let purge_under_way = async {
-        latch.reached(1).await;
-        node.purge(json!({"all": true})).await;
-        origin.answer(|_| Reply::cacheable("new"));
-        latch.open();
-    };
-    tokio::join!(get(&node, "/a"), purge_under_way);
-    let after = get(&node, "/a").await;
-    assert_eq!(after.text(), "new", "P1: {}", after.cache_status());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,28 +139,6 @@ async fn the_purge_method_asks_for_a_token() {
     assert!(origin.requests().iter().all(|request| request.method == "GET"), "PURGE is not for the origin");
 }
 
-/// Many cache plugins cannot send a token, because other caches authorise purges by address.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_at_a_listed_address_purges_without_a_token() {
-    let origin = TestOrigin::start(|_| Reply::cacheable("page").header("surrogate-key", "news")).await;
-    let service = "[[services]]\nname = \"site\"\nhosts = [\"*\"]\norigins = ";
-    let toml = format!("{service}[\"{}\"]\npurge_from = [\"127.0.0.0/8\"]\n", origin.url());
-    let node = Node::builder().toml(toml).start().await;
-    let purge = async |fields: &[(&str, &str)]| {
-        get(&node, "/page").await;
-        assert!(get(&node, "/page").await.is_hit());
-        let request = Request::new("PURGE", "/page").host(HOST);
-        let purge = fields.iter().fold(request, |request, (name, value)| request.header(name, value));
-        let status = node.send(purge).await.status;
-        (status, get(&node, "/page").await.is_hit())
-    };
-    assert_eq!(purge(&[]).await, (200, false));
-    assert_eq!(purge(&[("xkey", "news")]).await, (200, false));
-    assert_eq!(purge(&[("xkey", "other")]).await, (200, true));
-    assert_eq!(purge(&[("x-url", "/(a|b)+")]).await, (400, true), "a pattern that is not understood");
-    assert_eq!(purge(&[("x-forwarded-for", "192.0.2.7")]).await, (401, true), "a stranger's, by a proxy");
-}
-
 #[tokio::test]
 async fn a_purge_that_is_unlikely_to_match_is_noted_or_refused() {
     let origin = TestOrigin::start(|_| Reply::cacheable("a").header("surrogate-key", "sport")).await;
@@ -228,5 +156,17 @@ async fn a_purge_that_is_unlikely_to_match_is_noted_or_refused() {
             starling(&[&["purge", "--service", "site", "--admin", &admin], &selector[..]].concat()).await;
         assert!(purged.stderr.contains(hint) && (purged.code != Some(0)) == is_refused, "{purged:?}");
         assert_eq!(get(&node, "/a.css").await.is_hit(), !hint.is_empty(), "{selector:?}");
+    }
+}
+
+#[tokio::test]
+async fn each_spelling_reaches_the_origin_and_one_purge_covers_all() {
+    let (origin, node) = site(|request| Reply::cacheable(request.target.clone())).await;
+    let spellings = ["/photos%2Fcat%7Emv2.jpg", "/photos%2Fcat~mv2.jpg", "/photos%2fcat~mv2.jpg"];
+    for round in 1..=2 {
+        for target in spellings.repeat(2) {
+            assert_eq!((&*get(&node, target).await.text(), origin.count(target)), (target, round));
+        }
+        node.purge(serde_json::json!({ "urls": [format!("http://{HOST}{}", spellings[0])] })).await;
     }
 }

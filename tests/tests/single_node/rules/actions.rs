@@ -76,35 +76,6 @@ async fn a_rewritten_object_is_purged_by_the_url_that_clients_use() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_that_rules_treat_differently_share_no_object() {
-    let other =
-        TestOrigin::start(|_| Reply::new(200).header("cache-control", "max-age=1").body("other")).await;
-    let (origin, node) = site(&format!(
-        r#"rules = [
-            {{ when = 'ip.src eq 192.0.2.1', origins = [{:?}], ttl_ms = "1h", browser_ttl_ms = "5m" }},
-            {{ when = 'http.request.uri.path eq "/lang"', key = ['http.request.accepted_languages[0]'] }},
-            {{ when = 'http.cookie contains "session"', bypass = true }},
-        ]"#,
-        other.url()
-    ))
-    .await;
-    for _ in 0..2 {
-        let chosen = get_from(&node, "/a", "192.0.2.1").await;
-        assert_eq!(
-            (&*chosen.text(), chosen.header("cache-control")),
-            ("other", Some("private, max-age=300"))
-        );
-        assert!(chosen.cache_status().contains("ttl=3"), "{}", chosen.cache_status());
-        assert_eq!(get_from(&node, "/a", "192.0.2.2").await.text(), "/a");
-        assert_eq!(get(&node, "/a", &[("cookie", "session=1")]).await.text(), "/a session=1");
-        for language in ["de", "en"] {
-            get(&node, "/lang", &[("accept-language", language)]).await;
-        }
-    }
-    assert_eq!((other.total(), origin.count("/a"), origin.count("/lang")), (1, 3, 2));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn text_of_a_request_stays_text() {
     let (origin, node) = site(
         r#"[[services.rules]]
@@ -126,43 +97,4 @@ async fn text_of_a_request_stays_text() {
         ["x-real-ip", "x-q", "x_real_ip", "a"].map(|name| received.header(name)),
         [Some("192.0.2.9"), Some("%0D%0Aa:b"), None, None]
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_condition_on_the_response_applies_to_hits_and_misses() {
-    let (origin, node) = site(
-        r#"rules = [
-            { when = 'http.response.content_type.media_type eq "text/html"', response_headers = [{ add = "x-page", value = "1" }] },
-            { when = 'http.response.code eq 404', respond = 200, body = "gone" },
-        ]"#,
-    )
-    .await;
-    origin.answer(|request| match request.path() {
-        "/page" => Reply::new(200)
-            .header("cache-control", "max-age=60")
-            .header("content-type", "Text/HTML; charset=utf-8"),
-        "/data" => Reply::cacheable("{}"),
-        _ => Reply::new(404).body("missing"),
-    });
-    for _ in 0..2 {
-        assert_eq!(get(&node, "/page", &[]).await.header("x-page"), Some("1"));
-        assert_eq!(get(&node, "/data", &[]).await.header("x-page"), None);
-        assert_eq!(get(&node, "/none", &[]).await.expect_status(200).text(), "gone");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rule_gives_misses_and_hits_their_urgency() {
-    let (origin, node) = site(
-        r#"rules = [
-            { when = 'http.response.code eq 200', urgency = 5 },
-            { when = 'http.request.uri.path eq "/hero"', urgency = 0 },
-        ]"#,
-    )
-    .await;
-    for _ in 0..2 {
-        assert_eq!(get(&node, "/hero", &[("priority", "u=6")]).await.header("priority"), Some("u=0"));
-        assert_eq!(get(&node, "/other", &[]).await.header("priority"), Some("u=5"));
-    }
-    assert_eq!(origin.total(), 2);
 }

@@ -4,54 +4,6 @@ use starling_tests::{Latch, until};
 
 use super::*;
 
-async fn statuses(node: &Node, method: &str, requests: &[(&str, &str)]) -> Vec<u16> {
-    let mut statuses = Vec::new();
-    for (target, address) in requests {
-        statuses.push(node.send(request(method, target, &[("x-forwarded-for", address)])).await.status);
-    }
-    statuses
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn limits_count_requests_misses_or_statuses_by_their_keys() {
-    let (origin, node) = site(
-        r#"rules = [
-            { when = 'http.request.uri.path eq "/login"', limit = { requests = 2, per = "1h" } },
-            { when = 'http.request.uri.path eq "/search"', limit = { requests = 2, per = "1h", by = ["ip/24"], count = "misses" } },
-            { when = 'http.request.uri.path eq "/pin"', limit = { requests = 1, per = "1h", by = ["arg:user"], statuses = [401] } },
-            { when = 'http.request.uri.path eq "/trial"', limit = { requests = 1, per = "1h" }, log_only = true },
-        ]"#,
-    )
-    .await;
-    origin.answer(|request| if request.target.ends_with("wrong") { Reply::new(401) } else { echo(request) });
-    let clients =
-        ["2001:db8::1", "2001:db8::2", "2001:db8::3", "2001:db8:0:1::1"].map(|address| ("/login", address));
-    assert_eq!(statuses(&node, "POST", &clients).await, [200, 200, 429, 200]);
-    let refused = get_from(&node, "/login", "2001:db8::1").await;
-    assert!(
-        refused
-            .header("retry-after")
-            .is_some_and(|seconds| (3_000..=3_600).contains(&seconds.parse().unwrap()))
-    );
-
-    let searches = [
-        ("/search?a", "10.0.0.1"),
-        ("/search?a", "10.0.0.1"),
-        ("/search?b", "10.0.0.2"),
-        ("/search?c", "10.0.0.3"),
-    ];
-    assert_eq!(statuses(&node, "GET", &searches).await, [200, 200, 200, 429]);
-    assert_eq!(
-        statuses(&node, "GET", &[("/search?a", "10.0.0.3"), ("/search?c", "10.0.1.3")]).await,
-        [200, 200]
-    );
-
-    let attempts = ["/pin?user=a", "/pin?user=a", "/pin?user=a&wrong", "/pin?us%65r=%61", "/pin?user=b"]
-        .map(|target| (target, "10.0.0.1"));
-    assert_eq!(statuses(&node, "POST", &attempts).await, [200, 200, 401, 429, 200]);
-    assert_eq!(statuses(&node, "GET", &[("/trial", "10.0.0.1"); 3]).await, [200; 3]);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cached_object_still_needs_its_password() {
     let (origin, node) = site(
@@ -70,33 +22,6 @@ async fn a_cached_object_still_needs_its_password() {
     );
     command(&node, &["warm", &format!("http://{HOST}/b")]).await;
     assert_eq!((origin.count("/a"), origin.count("/b")), (1, 1), "the operator needs no password");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn another_server_admits_requests_and_names_their_users() {
-    let server = TestOrigin::start(|request: &Received| match request.header("cookie") {
-        Some("guest") => Reply::new(204),
-        Some(user) => Reply::new(200).header("remote-user", user),
-        None => {
-            Reply::new(302).header("location", &format!("/login?to={}", request.joined("x-forwarded-uri")))
-        }
-    })
-    .await;
-    let rule = format!(
-        "rules = [{{ forward_auth = {{ url = \"{}/check\", copy_headers = [\"remote-user\"] }}, keep_cookies = [] }}]",
-        server.url()
-    );
-    let (origin, node) = site(&rule).await;
-    origin.answer(|request| Reply::cacheable(request.joined("remote-user") + &request.joined("remote_user")));
-    for (cookie, user) in [("ann", "ann"), ("bob", "bob"), ("guest", ""), ("ann", "ann")] {
-        let forged = [("cookie", cookie), ("remote-user", "root"), ("remote_user", "root")];
-        assert_eq!(get(&node, "/a", &forged).await.text(), user);
-    }
-    assert_eq!(origin.total(), 3);
-    let refused = get(&node, "/a", &[("x-forwarded-uri", "/open")]).await.expect_status(302);
-    assert_eq!(refused.header("location"), Some("/login?to=/a"));
-    server.stop().await;
-    get(&node, "/a", &[("cookie", "ann")]).await.expect_status(503);
 }
 
 #[tokio::test(flavor = "multi_thread")]

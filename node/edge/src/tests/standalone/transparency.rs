@@ -1,15 +1,18 @@
-//! Responses that are not stored. `mesh::transparency` compares generated requests with the origin's answers.
+//! Responses that are not stored.
 
-use starling_tests::{Received, Reply, Request};
+use starling_tests::{Received, Reply};
 
-use super::{HOST, get, get_with, site, site_with};
+use super::{
+    client::request,
+    node::{get, get_with, site, site_with},
+};
 
 fn private(request: &Received) -> Reply {
     let status = if request.header("if-none-match") == Some("\"1\"") { 304 } else { 200 };
     Reply::new(status).header("cache-control", "private").header("etag", "\"1\"")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn conditions_reach_the_origin_until_a_response_is_storable() {
     let (origin, node) = site(private).await;
     for expected in [1, 2, 3] {
@@ -25,7 +28,7 @@ async fn conditions_reach_the_origin_until_a_response_is_storable() {
     assert_eq!(hits, [false, false, true]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_browsers_plain_request_is_never_repeated() {
     let (origin, node) = site(private).await;
     get_with(&node, "/once?token=1", &[("accept-encoding", "gzip, br"), ("cache-control", "max-age=0")])
@@ -33,11 +36,11 @@ async fn a_browsers_plain_request_is_never_repeated() {
     assert_eq!(origin.total(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_signed_request_goes_out_once_and_as_it_was_signed() {
     let (origin, node) = site(private).await;
-    let signed = Request::new("HEAD", "/a%7Eb").header("authorization", "AWS4-HMAC-SHA256 Signature=1");
-    node.send(signed.header("accept-encoding", "identity")).await.expect_status(200);
+    let signed = [("authorization", "AWS4-HMAC-SHA256 Signature=1"), ("accept-encoding", "identity")];
+    node.send(request("HEAD", "/a%7Eb", &signed)).await.expect_status(200);
     let [seen] = &origin.requests()[..] else { panic!("{} requests", origin.total()) };
     assert_eq!(
         (&*seen.method, &*seen.target, seen.header("accept-encoding")),
@@ -45,7 +48,7 @@ async fn a_signed_request_goes_out_once_and_as_it_was_signed() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_response_to_an_unkeyed_parameter_is_not_stored() {
     let (_origin, node) =
         site_with("key.query_deny = [\"utm\"]", |request| match request.target.contains("utm") {
@@ -59,7 +62,7 @@ async fn a_response_to_an_unkeyed_parameter_is_not_stored() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_origin_gets_back_its_own_entity_tags() {
     for own in ["\"1\"", "W/\"1\""] {
         let (_origin, node) = site(move |request| {
@@ -81,23 +84,11 @@ async fn the_origin_gets_back_its_own_entity_tags() {
         let tag = page.header("etag").expect("it has a tag");
         let same = get_with(&node, "/a", &[("if-none-match", tag)]).await.expect_status(304);
         assert_eq!(same.header("etag"), Some(tag));
-        node.send(Request::new("PUT", "/a").header("if-match", tag).body("new")).await.expect_status(200);
+        node.send(request("PUT", "/a", &[("if-match", tag)]).body("new")).await.expect_status(200);
     }
 }
 
-#[tokio::test]
-async fn each_spelling_reaches_the_origin_and_one_purge_covers_all() {
-    let (origin, node) = site(|request| Reply::cacheable(request.target.clone())).await;
-    let spellings = ["/photos%2Fcat%7Emv2.jpg", "/photos%2Fcat~mv2.jpg", "/photos%2fcat~mv2.jpg"];
-    for round in 1..=2 {
-        for target in spellings.repeat(2) {
-            assert_eq!((&*get(&node, target).await.text(), origin.count(target)), (target, round));
-        }
-        node.purge(serde_json::json!({ "urls": [format!("http://{HOST}{}", spellings[0])] })).await;
-    }
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_that_is_asked_for_by_its_exact_range_gets_stored() {
     let (origin, node) = site(|request| Reply::file(request, "0123456789".into(), "\"1\"")).await;
     for (target, range, fetches) in [("/exact", "bytes=0-9", 2), ("/open", "bytes=0-", 1)] {
@@ -111,7 +102,7 @@ async fn a_file_that_is_asked_for_by_its_exact_range_gets_stored() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_range_of_an_unstored_page_is_not_fetched_again_to_be_rewritten() {
     let (origin, node) = site_with("html.lazy_images = true", |request| {
         Reply::file(request, "<p>done</p>".into(), "\"1\"")

@@ -1,14 +1,11 @@
 //! When stale responses may be served (RFC 5861, RFC 9111 section 4.2.4).
 //!
-//! A stored response is stale from the start when the origin sends it with an `Age` above its lifetime, so no
-//! test waits for time to pass.
-
-use std::sync::atomic::{AtomicUsize, Ordering};
+//! A stored response is stale from the start when the origin sends it with an `Age` above its lifetime.
 
 use futures_util::future::join_all;
-use starling_tests::{Latch, Reply, Request};
+use starling_tests::{Latch, Reply};
 
-use super::{HOST, get, site};
+use super::node::{get, site};
 
 fn stale(directives: &str) -> Reply {
     Reply::new(200)
@@ -18,7 +15,7 @@ fn stale(directives: &str) -> Reply {
         .body("old")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn stale_while_revalidate_answers_before_the_origin_does() {
     let (origin, node) = site(|_| stale("max-age=1000, stale-while-revalidate=100000")).await;
     get(&node, "/a").await;
@@ -34,7 +31,7 @@ async fn stale_while_revalidate_answers_before_the_origin_does() {
     latch.open();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn stale_if_error_hides_a_failing_origin() {
     let (origin, node) = site(|_| stale("max-age=1000, stale-if-error=100000")).await;
     get(&node, "/a").await;
@@ -44,7 +41,7 @@ async fn stale_if_error_hides_a_failing_origin() {
     assert_eq!(origin.count("/a"), 2, "the origin was asked before it was hidden");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_error_is_passed_on_when_nothing_allows_stale() {
     let (origin, node) = site(|_| stale("max-age=1000")).await;
     get(&node, "/a").await;
@@ -53,7 +50,7 @@ async fn an_error_is_passed_on_when_nothing_allows_stale() {
     assert_eq!(response.text(), "sorry");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_lost_origin_is_hidden_unless_the_response_forbids_it() {
     let (origin, node) = site(|request| match request.target.as_str() {
         "/plain" => stale("max-age=1000"),
@@ -77,7 +74,7 @@ async fn a_lost_origin_is_hidden_unless_the_response_forbids_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn waiters_of_a_revalidation_share_its_answer() {
     let (origin, node) = site(|_| stale("max-age=1000")).await;
     get(&node, "/a").await;
@@ -86,26 +83,10 @@ async fn waiters_of_a_revalidation_share_its_answer() {
     origin.answer(move |_| Reply::cacheable("new").head_waits_at(&closed));
     let asks = (0..20).map(|_| get(&node, "/a"));
     let opens = async {
-        latch.reached(1).await;
+        node.until_waiting(20).await;
         latch.open();
     };
     let (answers, ()) = tokio::join!(join_all(asks), opens);
     assert!(answers.iter().all(|answer| answer.text() == "new"));
     assert_eq!(origin.count("/a"), 2);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_changes_something_is_never_sent_twice() {
-    let (origin, node) = site(|_| Reply::cacheable("x")).await;
-    // Retries happen when a pooled connection closes during the next request.
-    get(&node, "/warm").await;
-    static POSTS: AtomicUsize = AtomicUsize::new(0);
-    origin.answer(|_| {
-        POSTS.fetch_add(1, Ordering::SeqCst);
-        Reply::drop_connection()
-    });
-    let post = Request::new("POST", "/buy").host(HOST).body("one");
-    let response = node.send(post).await;
-    assert!(matches!(response.status, 502 | 504), "{}", response.status);
-    assert_eq!(POSTS.load(Ordering::SeqCst), 1);
 }

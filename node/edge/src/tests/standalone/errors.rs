@@ -1,10 +1,10 @@
-//! Error pages and the maintenance switch.
+//! Error pages.
 
-use starling_tests::{Reply, Request};
+use starling_tests::Reply;
 
-use super::{get, get_with, site, site_with};
+use super::node::{get, get_with, site, site_with};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_browser_gets_a_page_with_the_request_id_and_a_script_gets_text() {
     let (origin, node) = site(|_| Reply::drop_connection()).await;
     let page = get_with(&node, "/?own-text", &[("accept", "text/html,*/*")]).await.expect_status(502);
@@ -18,7 +18,7 @@ async fn a_browser_gets_a_page_with_the_request_id_and_a_script_gets_text() {
     assert_eq!(get(&node, "/").await.text(), "502 origin: reset\n");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_operators_page_replaces_the_origins_only_on_request() {
     let keys = r#"error_pages = [{ statuses = [404], html = "{status} from {reason}", replace_origin = true }, { html = "{title}" }]"#;
     let (_origin, node) = site_with(keys, |request| match request.path()[1..].parse() {
@@ -36,22 +36,5 @@ async fn the_operators_page_replaces_the_origins_only_on_request() {
     ] {
         let response = get(&node, target).await.expect_status(status);
         assert_eq!((&*response.text(), response.header("etag").is_some()), (text, text == "own"));
-    }
-}
-
-#[tokio::test]
-async fn maintenance_stops_visitors_but_neither_staff_nor_purges() {
-    for (staff, status) in [("192.0.2.0/24", 503), ("127.0.0.1", 200)] {
-        let keys =
-            format!("maintenance = true\nmaintenance_allow = [{staff:?}]\npurge_from = [\"127.0.0.1\"]");
-        let (origin, node) = site_with(&keys, |_| Reply::cacheable("a")).await;
-        let response = get(&node, "/").await.expect_status(status);
-        assert_eq!(
-            (response.header("retry-after").is_some(), origin.total() == 0),
-            (status == 503, status == 503)
-        );
-        node.send(Request::new("PURGE", "/")).await.expect_status(200);
-        assert!(node.admin_json("/v1/status").await["problems"].to_string().contains("is in maintenance"));
-        assert_eq!(node.metrics().await.get("starling_services_in_maintenance", &[]), Some(1.0));
     }
 }

@@ -1,10 +1,11 @@
 //! Responses that may depend on who asks.
 
+use starling_proto::purge::Mode;
 use starling_tests::{Received, Reply};
 
-use super::{HOST, get, get_with, site, site_with};
+use super::node::{get, get_with, site, site_with};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_response_that_changes_a_cookie_of_its_key_is_not_stored() {
     for (keys, vary) in [("key.cookies = ['group']", "accept"), ("", "cookie")] {
         let (origin, node) =
@@ -42,7 +43,7 @@ fn file(request: &Received, body: &str) -> Reply {
         .header("content-type", "image/jpeg")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_behind_credentials_reaches_nobody_else() {
     let (origin, node) = site(|request| match request.header("cookie").or(request.header("x-api-key")) {
         Some(user) => file(request, user),
@@ -61,7 +62,7 @@ async fn a_file_behind_credentials_reaches_nobody_else() {
     get(&node, "/b").await.expect_status(502);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_file_is_shared_while_the_origin_sends_it_without_credentials() {
     let (origin, node) = site(|request| match request.header("cookie") {
         Some(_) => file(request, "logo"),
@@ -69,19 +70,18 @@ async fn a_file_is_shared_while_the_origin_sends_it_without_credentials() {
     })
     .await;
     let visit = async || get_with(&node, "/a", &[("cookie", "visitor=1")]).await.expect_status(200);
-    let expire =
-        async || node.purge(serde_json::json!({ "urls": [format!("http://{HOST}/a")], "soft": true })).await;
+
     for is_hit in [false, false, true] {
         let response = visit().await;
         assert_eq!((response.is_hit(), response.header("set-cookie")), (is_hit, None));
     }
     for (version, total) in [("logo", 3), ("new logo", 4)] {
         origin.answer(move |request| file(request, version));
-        expire().await;
+        node.purge("/a", Mode::Soft).await;
         assert_eq!((&*visit().await.text(), visit().await.is_hit(), origin.total()), (version, true, total));
     }
     origin.answer(|request| request.header("cookie").map_or(Reply::new(403), |_| file(request, "new logo")));
-    expire().await;
+    node.purge("/a", Mode::Soft).await;
     visit().await;
     get(&node, "/a").await.expect_status(403);
 }

@@ -1,9 +1,12 @@
 //! Promise P16: only what a stranger may have is shared. Promise P17: a refused page is not served stale.
 
-use serde_json::json;
-use starling_tests::{Node, Received, Reply, Request, until};
+use starling_proto::purge::Mode;
+use starling_tests::{Received, Reply};
 
-use super::{HOST, get, get_with, site, site_with};
+use super::{
+    client::request,
+    node::{get, get_with, site, site_with},
+};
 
 const MODIFIED: &str = "Mon, 01 Jan 2024 00:00:00 GMT";
 const ALICE: [(&str, &str); 1] = [("cookie", "session=alice")];
@@ -28,11 +31,7 @@ fn is_strangers(request: &Received) -> bool {
     request.header("x-forwarded-for") == Some("198.51.100.254")
 }
 
-async fn expire(node: &Node, target: &str) {
-    node.purge(json!({ "urls": [format!("http://{HOST}{target}")], "soft": true })).await;
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_second_visitor_causes_one_conditional_request_with_nothing_of_a_visitor() {
     let rule = "rules = [{ request_headers = [{ set = 'x-real-ip', expression = 'to_string(ip.src)' }] }]";
     let (origin, node) = site_with(rule, file).await;
@@ -51,7 +50,7 @@ async fn the_second_visitor_causes_one_conditional_request_with_nothing_of_a_vis
     assert_eq!(["cookie", "referer", "x-api-key"].map(|name| strangers.header(name)), [None; 3]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guessed_lifetime_passes_no_guard_and_a_refusal_is_remembered() {
     let (origin, node) = site(|_| Reply::new(500)).await;
     type Guard = fn(&Received) -> bool;
@@ -76,7 +75,7 @@ async fn a_guessed_lifetime_passes_no_guard_and_a_refusal_is_remembered() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stated_lifetime_in_answer_to_credentials_waits_for_a_stranger() {
     let (origin, node) = site(|request| {
         match (request.path(), request.header("cookie").or(request.header("authorization"))) {
@@ -91,14 +90,14 @@ async fn a_stated_lifetime_in_answer_to_credentials_waits_for_a_stranger() {
         for _ in 0..3 {
             assert_eq!(get_with(&node, target, &member).await.text(), "report");
             get(&node, target).await.expect_status(307);
-            node.send(Request::new("HEAD", target).host(HOST)).await.expect_status(307);
+            node.send(request("HEAD", target, &[])).await.expect_status(307);
         }
     }
     // The two pages differ only in their bytes.
     for _ in 0..3 {
         assert_eq!(get_with(&node, "/greeting", &ALICE).await.text(), "hello, alice");
     }
-    node.send(Request::new("HEAD", "/greeting").host(HOST)).await.expect_status(200);
+    node.send(request("HEAD", "/greeting", &[])).await.expect_status(200);
     assert_eq!(get(&node, "/greeting").await.text(), "hello, guest");
 
     for (visitor, is_hit) in [(ALICE, false), (BOB, false), (ALICE, true)] {
@@ -107,7 +106,7 @@ async fn a_stated_lifetime_in_answer_to_credentials_waits_for_a_stranger() {
     assert_eq!(origin.count("/public"), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_date_does_not_show_that_a_members_file_is_a_guests_too() {
     let (_origin, node) = site(|request| {
         let user = if request.header("cookie").is_some() { "alice" } else { "guest" };
@@ -122,7 +121,7 @@ async fn a_date_does_not_show_that_a_members_file_is_a_guests_too() {
     assert_eq!(get(&node, "/avatar").await.text(), "guest");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_date_confirms_an_old_style_sheet() {
     let (origin, node) = site(|request| {
         let is_known = request.header("if-modified-since") == Some(MODIFIED);
@@ -136,7 +135,7 @@ async fn a_date_confirms_an_old_style_sheet() {
     assert_eq!((origin.total(), origin.body_bytes()), (2, 5));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shared_page_that_becomes_private_is_not_renewed_by_a_member() {
     let (origin, node) = site(|request| file(request).header("cache-control", "max-age=600")).await;
     get(&node, "/a").await;
@@ -145,12 +144,12 @@ async fn a_shared_page_that_becomes_private_is_not_renewed_by_a_member() {
         Some(_) => file(request).header("cache-control", "max-age=600"),
         None => Reply::new(403),
     });
-    expire(&node, "/a").await;
+    node.purge("/a", Mode::Soft).await;
     get_with(&node, "/a", &ALICE).await.expect_status(200);
     get(&node, "/a").await.expect_status(403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_harmless_keyed_or_vouched_for_is_shared_at_once() {
     let cases = [
         ("", ("cookie", "_ga=1; _gid=2")),
@@ -170,7 +169,7 @@ async fn what_is_harmless_keyed_or_vouched_for_is_shared_at_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_can_share_what_is_private_only_for_requests_without_credentials() {
     let rule = "rules = [{ ttl = '1h', keep_cookies = [], shared = 'everybody' }]";
     let (_origin, node) =
@@ -184,7 +183,7 @@ async fn a_rule_can_share_what_is_private_only_for_requests_without_credentials(
     assert!(get(&node, "/a").await.is_hit());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cap_shortens_the_origins_lifetime() {
     let (_origin, node) = site_with("policy.ttl_max = '20s'", |_| page("page")).await;
     let status = get(&node, "/").await.cache_status();
@@ -193,7 +192,7 @@ async fn a_cap_shortens_the_origins_lifetime() {
     assert!(ttl_s <= 20, "{status}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_that_the_origin_has_refused_is_not_served_stale() {
     let (origin, node) = site(|_| Reply::new(500)).await;
     let stale = || {
@@ -204,11 +203,9 @@ async fn a_page_that_the_origin_has_refused_is_not_served_stale() {
         origin.answer(move |_| stale());
         get(&node, target).await.expect_status(200);
         origin.answer(move |_| Reply::new(status));
-        until("the revalidation has been refused", async || {
-            let response = get(&node, target).await;
-            if response.status == status { Ok(()) } else { Err(response.cache_status()) }
-        })
-        .await;
+        get(&node, target).await.expect_status(200);
+        origin.asked(target, 2).await;
+        node.until_fetched().await;
         get(&node, target).await.expect_status(status);
         origin.answer(|_| Reply::drop_connection());
         get(&node, target).await.expect_status(502);

@@ -2,11 +2,11 @@
 
 use starling_tests::{Reply, content};
 
-use super::{get, get_with, site};
+use super::node::{get, get_with, site};
 
 const MODIFIED: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_has_it_gets_304_from_the_cache() {
     let (origin, node) =
         site(|_| Reply::cacheable("hello").header("etag", "\"1\"").header("last-modified", MODIFIED)).await;
@@ -27,7 +27,7 @@ async fn a_client_that_has_it_gets_304_from_the_cache() {
     assert_eq!(origin.total(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_has_it_does_not_spoil_the_fill() {
     let (origin, node) = site(|request| Reply::file(request, "hello".into(), "\"1\"")).await;
     let first = get_with(&node, "/a", &[("if-none-match", "\"1\"")]).await;
@@ -37,7 +37,7 @@ async fn a_client_that_has_it_does_not_spoil_the_fill() {
     assert!(origin.count("/a") <= 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_stale_object_is_validated_and_freshened() {
     // `Age` makes the stored response stale from the start; the 304 makes it fresh.
     let (origin, node) = site(|request| {
@@ -66,7 +66,7 @@ async fn a_stale_object_is_validated_and_freshened() {
     assert_eq!(origin.count("/a"), 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn ranges_are_cut_from_the_stored_body() {
     let body = content(1, 1_000_000);
     let whole = body.clone();
@@ -94,7 +94,7 @@ async fn ranges_are_cut_from_the_stored_body() {
     assert_eq!(origin.total(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn several_ranges_come_as_multipart() {
     let body = content(2, 10_000);
     let whole = body.clone();
@@ -106,4 +106,20 @@ async fn several_ranges_come_as_multipart() {
     let holds = |part: &[u8]| parts.body.windows(part.len()).any(|window| window == part);
     assert!(holds(&body[0..100]) && holds(&body[5000..5100]));
     assert!(holds(b"bytes 0-99/10000") && holds(b"bytes 5000-5099/10000"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revalidated_page_keeps_the_nonce_of_its_scripts() {
+    let (origin, node) = site(|request| {
+        let (status, nonce) =
+            if request.header("if-none-match").is_some() { (304, "new") } else { (200, "old") };
+        let policy = format!("script-src 'nonce-{nonce}'");
+        let reply = Reply::new(status).header("etag", "\"a\"").header("cache-control", "no-cache");
+        reply.header("content-security-policy", &policy)
+    })
+    .await;
+    for _ in 0..2 {
+        assert_eq!(get(&node, "/").await.header("content-security-policy"), Some("script-src 'nonce-old'"));
+    }
+    assert!(origin.last("/").unwrap().header("if-none-match").is_some());
 }

@@ -3,9 +3,13 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
-use starling_tests::{Latch, Node, Received, Reply, Request, Response, TestOrigin};
+use starling_tests::{Latch, Received, Reply, Response, TestOrigin};
 
-use super::{HOST, get, get_with, request, site, under_way};
+use super::{
+    client::request,
+    echo,
+    node::{Node, get, get_with, site, site_with},
+};
 
 /// A public page that rejects only bad credentials.
 fn public_page(request: &Received) -> Reply {
@@ -16,7 +20,7 @@ fn public_page(request: &Received) -> Reply {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_response_that_one_client_refuses_stays_cached_for_the_others() {
     let (_origin, node) = site(public_page).await;
     let refusals: [&[(&str, &str)]; 8] = [
@@ -41,7 +45,7 @@ async fn a_response_that_one_client_refuses_stays_cached_for_the_others() {
 }
 
 /// A HEAD whose answer names no validator contradicts nothing (RFC 9111 section 4.3.5).
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_head_response_with_fewer_fields_evicts_nothing() {
     let (_origin, node) = site(|request| match request.method.as_str() {
         "HEAD" => Reply::cacheable("public"),
@@ -49,7 +53,7 @@ async fn a_head_response_with_fewer_fields_evicts_nothing() {
     })
     .await;
     get(&node, "/page").await.expect_status(200);
-    let head = Request::new("HEAD", "/page").host(HOST).header("cache-control", "no-cache");
+    let head = request("HEAD", "/page", &[("cache-control", "no-cache")]);
     node.send(head).await.expect_status(200);
     let next = get(&node, "/page").await;
     assert!(next.is_hit(), "{}", next.cache_status());
@@ -69,7 +73,7 @@ async fn change_under(
             "PUT" => Reply::new(204),
             _ => Reply::file(request, "new".into(), "\"2\""),
         });
-        node.send(Request::new("PUT", "/a").host(HOST).body("new")).await.expect_status(204);
+        node.send(request("PUT", "/a", &[]).body("new")).await.expect_status(204);
         latch.open();
     };
     let (answer, ()) = tokio::join!(asking, change);
@@ -80,7 +84,7 @@ async fn change_under(
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_304_to_a_question_from_before_a_put_freshens_nothing() {
     let (origin, node) =
         site(|request| Reply::file(request, "old".into(), "\"1\"").header("age", "7200")).await;
@@ -93,7 +97,7 @@ async fn a_304_to_a_question_from_before_a_put_freshens_nothing() {
     assert!(asked.iter().any(|request| request.header("if-none-match") == Some("\"1\"")), "it was validated");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_fill_from_before_a_put_is_not_found_after_it() {
     let latch = Latch::new();
     let closed = latch.clone();
@@ -103,19 +107,13 @@ async fn a_fill_from_before_a_put_is_not_found_after_it() {
     let latch = Latch::new();
     let closed = latch.clone();
     origin.answer(move |request| Reply::file(request, "old".into(), "\"1\"").body_waits_at(1, &closed));
-    node.purge(serde_json::json!({"all": true})).await;
+    node.purge_all().await;
     change_under(get(&node, "/a"), &latch, &origin, &node).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_bypass_holds_however_its_path_is_spelled() {
-    let origin = TestOrigin::start(|request| Reply::cacheable(request.target.clone())).await;
-    let toml = format!(
-        "[[services]]\nname = \"site\"\nhosts = [\"*\"]\norigins = [\"{}\"]\n\
-         bypass = [{{ path_prefix = \"/account\" }}]\n",
-        origin.url()
-    );
-    let node = Node::builder().toml(toml).start().await;
+    let (origin, node) = site_with("bypass = [{ path_prefix = '/account' }]", echo).await;
     // RFC 3986 section 6.2.2.2: an unreserved character is the same, encoded or not.
     for target in ["/account/me", "/%61ccount/me", "/accoun%74/me", "/%61%63%63%6F%75%6e%74/me"] {
         for _ in 0..2 {
@@ -130,7 +128,7 @@ async fn a_bypass_holds_however_its_path_is_spelled() {
 }
 
 /// The origin compresses when the client accepts it, but omits `Vary`.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_gets_no_coding_that_it_did_not_accept() {
     let latch = Latch::new();
     let closed = latch.clone();
@@ -147,7 +145,7 @@ async fn a_follower_gets_no_coding_that_it_did_not_accept() {
     let follows = async {
         latch.reached(1).await;
         let opens = async {
-            under_way(&node, 2).await;
+            node.until_in_flight(2).await;
             latch.open();
         };
         tokio::join!(get(&node, "/a"), opens).0
@@ -180,11 +178,11 @@ async fn two_stale_variants() -> (TestOrigin, Node) {
         let stored = get_with(&node, "/v", &[("accept-language", language)]).await.expect_status(200);
         assert_eq!(stored.text(), language);
     }
-    under_way(&node, 0).await;
+    node.until_in_flight(0).await;
     (origin, node)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_variants_are_validated_at_once_each_by_its_own_etag() {
     let (origin, node) = two_stale_variants().await;
     let latch = Latch::new();
@@ -206,7 +204,7 @@ async fn two_variants_are_validated_at_once_each_by_its_own_etag() {
     assert_eq!(questions.len(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn one_variants_failure_is_not_the_others() {
     let (origin, node) = two_stale_variants().await;
     let latch = Latch::new();
@@ -237,7 +235,7 @@ async fn one_variants_failure_is_not_the_others() {
 }
 
 /// Each client's validation is its own (RFC 9111 section 5.2.2.4), so nobody has to wait for another's.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn nobody_waits_for_a_validation_that_serves_another() {
     let (origin, node) =
         site(|request| Reply::file(request, "hello".into(), "\"1\"").header("cache-control", "no-cache"))
@@ -264,7 +262,7 @@ async fn nobody_waits_for_a_validation_that_serves_another() {
 }
 
 /// RFC 9110 section 15.4.5: a 304 carries the ETag that the 200 would have.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_304_names_the_etag_of_what_the_client_holds() {
     let text = "a line of a text that compresses\n".repeat(1000);
     let (origin, node) = site(move |request| {
@@ -280,7 +278,7 @@ async fn a_304_names_the_etag_of_what_the_client_holds() {
             get_with(&node, "/t", &[coding, ("if-none-match", "W/\"1-starling\"")]).await.expect_status(304);
         assert_eq!(same.header("etag"), Some("W/\"1-starling\""), "{accepted}");
     }
-    let plain = node.send(request("/t", &[("if-none-match", "\"1\"")])).await.expect_status(304);
+    let plain = node.send(request("GET", "/t", &[("if-none-match", "\"1\"")])).await.expect_status(304);
     assert_eq!(plain.header("etag"), Some("\"1\""), "who holds the origin's bytes holds its ETag");
     assert_eq!(origin.total(), 1);
 }

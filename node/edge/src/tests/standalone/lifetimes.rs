@@ -3,9 +3,9 @@
 use futures_util::future::join_all;
 use starling_tests::{Latch, Reply, content};
 
-use super::{get, get_with, site, site_with, under_way};
+use super::node::{get, get_with, site, site_with};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lifetime_for_files_is_not_one_for_their_absence() {
     let keys = "routes = [{ path_endings = [\".js\"], ttl_ms = \"28d\" }]\npolicy.default_ttl_ms = \"1d\"";
     let (_origin, node) = site_with(keys, |_| Reply::new(404)).await;
@@ -14,7 +14,7 @@ async fn a_lifetime_for_files_is_not_one_for_their_absence() {
     assert!(ttl.is_some_and(|ttl| ttl <= 10), "{status}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_routes_lifetime_begins_on_arrival_and_may_ignore_no_cache() {
     let keys = "routes = [{ path = \"/live\", ttl_ms = \"10m\", ignore_no_cache = true }, { path_prefix = \"/\", ttl_ms = \"10m\" }]";
     let (_origin, node) = site_with(keys, |request| {
@@ -29,7 +29,7 @@ async fn a_routes_lifetime_begins_on_arrival_and_may_ignore_no_cache() {
     assert_eq!(get(&node, "/live").await.header("cache-control"), Some("no-cache"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_operator_can_grant_stale_serving_beside_s_maxage() {
     for (keys, status) in [("", 502), ("policy.stale_if_error_ms = \"1h\"", 200)] {
         let stale = |_: &_| {
@@ -42,7 +42,7 @@ async fn the_operator_can_grant_stale_serving_beside_s_maxage() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn clients_get_the_response_that_they_waited_for_though_it_has_expired() {
     let latch = Latch::new();
     let gate = latch.clone();
@@ -52,21 +52,16 @@ async fn clients_get_the_response_that_they_waited_for_though_it_has_expired() {
     let (origin, node) = site(slow).await;
     let open = async {
         latch.reached(1).await;
-        under_way(&node, 10).await;
+        node.until_waiting(10).await;
         latch.open();
     };
     let (responses, ()) = tokio::join!(join_all((0..10).map(|_| get(&node, "/poll"))), open);
     assert!(responses.iter().all(|response| response.status == 200));
-    // A request that was still looking at the disk may have missed the fetch.
     let collapsed = responses.iter().filter(|response| response.cache_status().contains("collapsed")).count();
-    assert!(
-        collapsed > 0 && collapsed + origin.total() == 10,
-        "{collapsed} of them shared {} fetches",
-        origin.total()
-    );
+    assert_eq!((collapsed, origin.total()), (9, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_operators_credentials_are_not_a_visitors() {
     for verb in ["set", "add"] {
         let keys = format!("request_headers = [{{ {verb} = \"Authorization\", value = \"Basic b3A=\" }}]");
@@ -80,7 +75,7 @@ async fn the_operators_credentials_are_not_a_visitors() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ranges_beyond_the_end_and_resumed_ones_are_stored() {
     let (origin, node) = site(|request| match request.path() {
         "/short" => Reply::new(206)
@@ -101,7 +96,7 @@ async fn ranges_beyond_the_end_and_resumed_ones_are_stored() {
     assert_eq!(origin.total(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_device_class_replaces_the_user_agent() {
     let (origin, node) = site_with("device_classes = true", |request| {
         let is_phone = request.joined("user-agent").contains("Mobile");
