@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use starling_proto::settings::{Flag, Key, Shape};
 
 use super::{Override, Sources, settable_keys};
@@ -15,9 +15,15 @@ file. Only the file can set tables in double brackets, such as [[services]].
 Examples:
   starling node --origin https://example.com
   starling node --origin http://a:8000 --origin http://b:8000 --http 0.0.0.0:80 --memory 2GiB
-  starling node --origin http://a:8000 --name n2 --mesh 127.0.0.1:7002 --peer 127.0.0.1:7001
+  starling node --origin http://a:8000 --instance 1 --peer 127.0.0.1:7002
+  starling node --origin http://a:8000 --instance 2 --peer 127.0.0.1:7001
   starling node --config /etc/starling.toml --set log.access=full
   starling config check /etc/starling.toml";
+
+const INSTANCE_HELP: &str = "\
+The node is one of several in a mesh on this machine, from 1 to 99. `--instance 2` is short for `--name n2 \
+--data starling-data-2 --mesh 127.0.0.1:7002 --http 127.0.0.1:8082 --admin 127.0.0.1:9002`, and each of \
+those flags overrides it";
 
 /// Values are checked with the rest of the configuration, so a mistake gets the same message wherever it was made.
 #[derive(Args, Debug, Default)]
@@ -65,7 +71,12 @@ impl<const ALL: bool> Args for KeyOptions<ALL> {
             .value_parser(key_and_value)
             .action(ArgAction::Append)
             .help("Set any key of the file, such as `limits.head_timeout=5s` [repeatable]");
-        command.args(Self::declared().map(argument)).arg(set)
+        let instance = Arg::new("instance")
+            .long("instance")
+            .value_name("NUMBER")
+            .value_parser(value_parser!(u16).range(1..=99))
+            .help(INSTANCE_HELP);
+        command.args(ALL.then_some(instance)).args(Self::declared().map(argument)).arg(set)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -75,13 +86,15 @@ impl<const ALL: bool> Args for KeyOptions<ALL> {
 
 impl<const ALL: bool> FromArgMatches for KeyOptions<ALL> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let instance = if ALL { matches.get_one::<u16>("instance").copied() } else { None };
+        let implied = instance.into_iter().flat_map(instance_overrides);
         let named = Self::declared().filter_map(|(key, flag)| {
             let values = matches.get_many::<String>(flag.name)?.cloned().collect();
             Some((key.path.clone(), Override { flag: format!("--{}", flag.name), values }))
         });
         let set = matches.get_many::<(String, Override)>("set").into_iter().flatten().cloned();
-        // The last value of a key counts, so `--set` overrides a named flag.
-        Ok(Self(named.chain(set).collect()))
+        // The last value of a key counts, so `--set` overrides a named flag, and that overrides `--instance`.
+        Ok(Self(implied.chain(named).chain(set).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -100,6 +113,20 @@ fn argument((key, flag): (&Key, Flag)) -> Arg {
         Shape::List => argument.action(ArgAction::Append).help(help + " [repeatable]"),
         _ => argument.help(help),
     }
+}
+
+/// The keys that `--instance` sets: those in which the nodes of one machine must differ.
+fn instance_overrides(number: u16) -> [(String, Override); 5] {
+    let loopback = |first_port: u16| format!("127.0.0.1:{}", first_port + number);
+    let values = [
+        ("node.name", format!("n{number}")),
+        ("node.data", format!("starling-data-{number}")),
+        ("node.mesh", loopback(7000)),
+        ("node.http", loopback(8080)),
+        ("node.admin", loopback(9000)),
+    ];
+    values
+        .map(|(key, value)| (key.to_owned(), Override { flag: "--instance".to_owned(), values: vec![value] }))
 }
 
 fn key_and_value(text: &str) -> Result<(String, Override), &'static str> {

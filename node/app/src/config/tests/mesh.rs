@@ -56,6 +56,25 @@ impl Cluster {
     }
 }
 
+/// The keys that are set by these flags of `starling node`, with their values.
+fn keys_set_by(flags: &str) -> Vec<String> {
+    parse("site.toml", SHOP, &sources(flags, &[])).unwrap().outline.lines().collect()
+}
+
+#[test]
+fn an_instance_is_short_for_a_name_a_directory_and_three_addresses() {
+    let flags =
+        "--name n2 --data starling-data-2 --mesh 127.0.0.1:7002 --http 127.0.0.1:8082 --admin 127.0.0.1:9002";
+    assert_eq!(keys_set_by("--instance 2"), keys_set_by(flags));
+}
+
+#[test]
+fn other_flags_override_an_instance() {
+    let flags = "--name edge --data d --mesh 127.0.0.1:7012 --http 127.0.0.1:80 --admin 127.0.0.1:9012";
+    let short = "--name edge --set node.data=d --instance 12 --http 127.0.0.1:80";
+    assert_eq!(keys_set_by(short), keys_set_by(flags));
+}
+
 #[test]
 fn a_node_is_standalone_without_a_mesh_address() {
     let config = parsed(&node("")).unwrap();
