@@ -1,6 +1,7 @@
 //! The commands of the manual's guides, on hosts behind firewalls.
 
 mod identity;
+mod readme;
 
 use serde_json::json;
 use starling_tests::{TestCa, binary, expect_success, log_dir, mmdb, require, workspace};
@@ -34,6 +35,11 @@ mod long {
 
 async fn follow(name: &str) {
     ["namespaces", "nftables", "pebble", "unbound", "dig", "curl"].into_iter().for_each(require);
+    run_script(name, &[]).await;
+}
+
+/// Runs a script of this folder, with these arguments after those that machines.py reads.
+async fn run_script(name: &str, arguments: &[&str]) {
     let (dir, ca) = (tempfile::tempdir().unwrap(), TestCa::new());
     std::fs::write(dir.path().join("ca.pem"), ca.pem()).unwrap();
     let files = ca.issue(dir.path(), "servers", &["example.org", "*.example.org"]);
@@ -60,5 +66,5 @@ async fn follow(name: &str) {
         files.key,
         log_dir(),
     ]);
-    expect_success(script.current_dir(workspace())).await;
+    expect_success(script.args(arguments).current_dir(workspace())).await;
 }
