@@ -22,8 +22,11 @@ pub enum Outcome {
     /// The connection broke before the first response byte, as it does when a route moves. This node answered the
     /// immediate retry that a browser would make.
     Again(u16),
+    /// Two connections broke before the first response byte, and a third attempt was answered. A browser would have given up, so
+    /// the request is lost.
+    BrokenTwice,
     Refused,
-    /// The connection broke twice, or in the middle of a response.
+    /// The connection broke three times, or in the middle of a response.
     Broken,
     /// The request timed out.
     Silent,
@@ -36,7 +39,7 @@ impl Outcome {
     pub fn node(self) -> Option<u16> {
         match self {
             Self::By(node) | Self::Again(node) => Some(node),
-            Self::Refused | Self::Broken | Self::Silent | Self::Wrong => None,
+            Self::BrokenTwice | Self::Refused | Self::Broken | Self::Silent | Self::Wrong => None,
         }
     }
 }
@@ -65,19 +68,19 @@ enum Fault {
     Wrong,
 }
 
-/// Sends the request, and retries once if the connection breaks early. The timeout covers both attempts.
+/// Sends the request, and retries at most twice if the connection breaks early. The timeout covers all attempts.
 pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], time_limit: Duration) -> Outcome {
-    let both = async {
-        match once(to, request, names).await {
-            Err(Fault::Early(error)) if is_broken(&error) => match once(to, request, names).await {
-                Ok(node) => Outcome::Again(node),
-                Err(fault) => of(&fault),
-            },
-            Ok(node) => Outcome::By(node),
-            Err(fault) => of(&fault),
+    let attempts = async {
+        for if_answered in [Outcome::By, Outcome::Again, |_| Outcome::BrokenTwice] {
+            match once(to, request, names).await {
+                Ok(node) => return if_answered(node),
+                Err(Fault::Early(error)) if is_broken(&error) => {}
+                Err(fault) => return of(&fault),
+            }
         }
+        Outcome::Broken
     };
-    timeout(time_limit, both).await.unwrap_or(Outcome::Silent)
+    timeout(time_limit, attempts).await.unwrap_or(Outcome::Silent)
 }
 
 pub async fn connect(to: SocketAddrV4) -> Result<TcpStream, Error> {
@@ -212,12 +215,13 @@ mod tests {
     const ANSWER: &str = "HTTP/1.1 200 OK\r\nvia: 1.1 lon-1\r\ncontent-length: 2\r\n\r\nok";
 
     #[tokio::test]
-    async fn a_connection_that_breaks_early_is_retried_once_and_reported() {
+    async fn a_connection_that_breaks_early_is_retried_and_reported() {
         let request = Request::new("a.test", "/", false);
         let cases = [
             (vec![Some(ANSWER)], Outcome::By(0)),
             (vec![None, Some(ANSWER)], Outcome::Again(0)),
-            (vec![None, None, Some(ANSWER)], Outcome::Broken),
+            (vec![None, None, Some(ANSWER)], Outcome::BrokenTwice),
+            (vec![None, None, None, Some(ANSWER)], Outcome::Broken),
             // A retry in the middle of a response could mix two responses.
             (vec![Some(&ANSWER[..ANSWER.len() - 1]), Some(ANSWER)], Outcome::Broken),
             (vec![Some("HTTP/1.1 503 No\r\n\r\n"), Some(ANSWER)], Outcome::Wrong),

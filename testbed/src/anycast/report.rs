@@ -43,7 +43,16 @@ impl Report {
 
     /// Reports any lost request as a problem.
     pub fn lossless(&mut self, what: &str, trials: &[Trial]) {
-        let lost: u64 = trials.iter().map(|trial| trial.failover.lost).sum();
+        self.demand_no_loss(what, trials.iter().map(|trial| trial.failover.lost).sum());
+    }
+
+    /// Reports any lost request as a problem, unless two changes of routes explain its loss.
+    pub fn lossless_but_for_two_breaks(&mut self, what: &str, trials: &[Trial]) {
+        let unexplained = |trial: &Trial| trial.failover.lost - trial.failover.broken_twice;
+        self.demand_no_loss(what, trials.iter().map(unexplained).sum());
+    }
+
+    fn demand_no_loss(&mut self, what: &str, lost: u64) {
         if lost > 0 {
             self.problems.push(format!("{what}: {lost} requests were lost, and none may be"));
         }
@@ -131,6 +140,15 @@ mod tests {
             ]
         );
         assert!(report.problems.is_empty(), "{report}");
+    }
+
+    #[test]
+    fn two_breaks_excuse_only_the_requests_that_had_them() {
+        let mut trials = [trial(&[1], &[], 3)];
+        trials[0].failover.broken_twice = 2;
+        let mut report = Report::new("pop-drain");
+        report.lossless_but_for_two_breaks("ams", &trials);
+        assert_eq!(report.problems, ["ams: 1 requests were lost, and none may be"]);
     }
 
     #[test]

@@ -96,7 +96,7 @@ impl Anycast {
         }
         scenarios.sort_unstable();
         scenarios.dedup();
-        let options = Options { rounds: self.rounds.into(), out: self.out.clone() };
+        let options = Options { rounds: self.rounds.into(), out: self.out.clone(), may_stall: false };
         let mut all = Vec::new();
         for scenario in scenarios {
             say!("{:>6.1} s  {}", begun.elapsed().as_secs_f64(), scenario.name());

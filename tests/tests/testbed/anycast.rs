@@ -54,18 +54,13 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     let cancel = CancellationToken::new();
     let fixture = Fixture::up(&settings, (PER_S, TEST_TIMEOUT), &mut tell, &cancel).await.unwrap();
     let net = fixture.net().clone();
-    let options = Options { rounds, out: bed.logs.clone() };
+    let options = Options { rounds, out: bed.logs.clone(), may_stall: !long_mode() };
     let mut report = Vec::new();
     for scenario in scenarios {
         match scenario.play(&fixture, &options).await {
             Ok(all) => {
                 println!("{all}");
-                // The nodes of a PoP return one after the other, and each return moves connections. On a stalled machine a
-                // request lasts long enough to be broken by two, and the clients try only twice.
-                let is_of_return =
-                    |problem: &str| problem.contains("and back: ") && problem.contains("none may be");
-                report
-                    .extend(all.problems.into_iter().filter(|problem| long_mode() || !is_of_return(problem)));
+                report.extend(all.problems);
             }
             Err(error) => report.push(format!("{}: {error:#}", scenario.name())),
         }

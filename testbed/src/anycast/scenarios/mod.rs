@@ -38,6 +38,8 @@ pub struct Options {
     pub rounds: usize,
     /// The directory for plots.
     pub out: PathBuf,
+    /// The machine may stall, so that one request lasts through the return of two nodes, and is broken by each.
+    pub may_stall: bool,
 }
 
 impl Scenario {

@@ -36,10 +36,18 @@ pub async fn drained(fixture: &Fixture, options: &Options, report: &mut Report) 
             back.push(fixture.watch(&elsewhere, Some(*number), lasts(fixture), cause).await?);
             fixture.wait_healthy().await?;
         }
-        for (words, trials) in [("drained", &away), ("and back", &back)] {
-            let what = format!("{pop} {words}");
-            report.trials(&what, trials);
-            report.lossless(&what, trials);
+
+        let what = format!("{pop} drained");
+        report.trials(&what, &away);
+        report.lossless(&what, &away);
+
+        let what = format!("{pop} and back");
+        report.trials(&what, &back);
+        // The nodes of a PoP return one after the other, and each return moves connections.
+        if options.may_stall && nodes.len() > 1 {
+            report.lossless_but_for_two_breaks(&what, &back);
+        } else {
+            report.lossless(&what, &back);
         }
     }
     Ok(())
