@@ -244,6 +244,9 @@ fn lacks(nodes: &[Node], seen: &[anyhow::Result<NodeView>]) -> Vec<String> {
             let (own, other) = (written(&seen.status.versions), written(&of_first.status.versions));
             lacks.push(format!("{} has applied {own}, but {} {other}", node.name, first.name));
         }
+        if seen.stays_outside(node, nodes) && all().any(|(_, other)| other.leads_voter(&node.name)) {
+            lacks.push(format!("{} is in no group, although its leader counts it as a voter", node.name));
+        }
         let leader = |seen: &NodeView| seen.status.group.as_ref().and_then(|group| group.leader.clone());
         let first = all().find(|(other, _)| other.region == node.region);
         if let Some((first, of_first)) = first
@@ -264,6 +267,12 @@ impl NodeView {
         let durable = nodes.iter().filter(|other| other.region == node.region && !other.is_cache);
         self.status.group.as_ref().is_some_and(|group| group.role == "none" && group.problem.is_none())
             && durable.count() > LEARNERS_MAX + 1
+    }
+
+    /// Whether the node leads a group in which the named one votes.
+    fn leads_voter(&self, name: &str) -> bool {
+        let group = self.status.group.as_ref();
+        group.is_some_and(|group| group.role == "leader" && group.voters.iter().any(|voter| voter == name))
     }
 }
 
@@ -432,6 +441,20 @@ mod tests {
             seen[2].as_mut().expect("it says something").status.group = Some(outside);
             assert_eq!(lacks(&nodes, &seen).len(), count, "{topology}");
         }
+    }
+
+    #[test]
+    fn no_voter_may_stay_outside_its_group() {
+        let nodes = state("hundred-nodes").nodes;
+        let mut seen = settled(&nodes);
+        let leader = seen[0].as_mut().expect("it says something").status.group.as_mut().expect("a group");
+        leader.role = "leader".to_owned();
+        leader.voters = vec![nodes[2].name.clone()];
+        assert_eq!(lacks(&nodes, &seen), [""; 0]);
+
+        let outside = Group { role: "none".to_owned(), ..Group::default() };
+        seen[2].as_mut().expect("it says something").status.group = Some(outside);
+        assert!(lacks(&nodes, &seen).concat().contains("counts it as a voter"));
     }
 
     #[test]
