@@ -14,6 +14,8 @@ use crate::{node::Node, world::World};
 
 const SETTLE_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The smallest mesh that is nearly full has this many PoPs of one node.
+const NEARLY_FULL_NODES_MIN: usize = 400;
 
 /// Returns whether it became whole.
 pub async fn settle(world: &World) -> bool {
@@ -43,12 +45,14 @@ pub async fn settle(world: &World) -> bool {
 }
 
 fn problems(node: &Node) -> Vec<String> {
+    let plan = &node.process.world.plan;
+    let may_be_full = plan.sites.len() + plan.replayed.iter().sum::<usize>() >= NEARLY_FULL_NODES_MIN;
     node.roster
         .diagnosis()
         .into_iter()
         .chain(node.supervisor.diagnosis())
         // No healing makes a mesh smaller.
-        .filter(|problem| problem.code != "MeshNearlyFull")
+        .filter(|problem| !(may_be_full && problem.code == "MeshNearlyFull"))
         .map(|problem| problem.text)
         .collect()
 }
