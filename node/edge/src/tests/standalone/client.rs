@@ -51,7 +51,7 @@ impl Request {
     }
 
     pub fn body(mut self, body: &'static str) -> Self {
-        self.head.fields.add("content-length", &body.len().to_string());
+        self.head.fields.add("content-length", body.len().to_string());
         self.head.body_bytes = Some(body.len() as u64);
         self.body = body.into();
         self
