@@ -19,32 +19,30 @@ enum Event {
     Admitted,
 }
 
-impl Event {
-    /// Whether it is a sign of life.
-    fn is_life(self) -> bool {
-        matches!(self, Self::Heartbeat | Self::Greeting | Self::LinkOk | Self::ProbeAnswered(_))
-    }
-}
-
-fn any_event() -> impl Strategy<Value = Event> {
+fn sign_of_life() -> impl Strategy<Value = Event> {
     prop_oneof![
         Just(Event::Heartbeat),
-        Just(Event::StaleHeartbeat),
         Just(Event::Greeting),
         Just(Event::LinkOk),
-        any::<bool>().prop_map(Event::LinkFailed),
         any::<bool>().prop_map(Event::ProbeAnswered),
+    ]
+}
+
+fn lifeless() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        Just(Event::StaleHeartbeat),
+        any::<bool>().prop_map(Event::LinkFailed),
         any::<bool>().prop_map(Event::ProbeUnanswered),
         Just(Event::ReportedDead),
     ]
 }
 
-fn any_event_at_all() -> impl Strategy<Value = Event> {
-    prop_oneof![8 => any_event(), 1 => Just(Event::Expelled), 1 => Just(Event::Admitted)]
+fn any_event() -> impl Strategy<Value = Event> {
+    prop_oneof![sign_of_life(), lifeless()]
 }
 
-fn lifeless() -> impl Strategy<Value = Event> {
-    any_event().prop_filter("no sign of life", |event| !event.is_life())
+fn any_event_at_all() -> impl Strategy<Value = Event> {
+    prop_oneof![8 => any_event(), 1 => Just(Event::Expelled), 1 => Just(Event::Admitted)]
 }
 
 fn input(event: Event, number: u16, seq: u64) -> Input {
@@ -80,7 +78,7 @@ proptest! {
     fn a_node_seen_within_the_bound_on_any_path_is_never_dead(
         // Each span lasts up to `dead_after`, has arbitrary events, and ends with a sign of life.
         spans in prop::collection::vec(
-            (prop::collection::vec(lifeless(), 0..ticks()), any_event().prop_filter("life", |e| e.is_life())),
+            (prop::collection::vec(lifeless(), 0..ticks()), sign_of_life()),
             1..30,
         ),
     ) {
