@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
 };
 
 use super::{directives, syntax::Directive};
@@ -33,21 +33,35 @@ pub(super) enum Outcome {
     Unsupported,
 }
 
+/// The outcomes of one directive, each with its remark. The locations that inherit a directive can give it several.
+#[derive(Default)]
+struct Results(BTreeSet<(Outcome, String)>);
+
+impl Results {
+    /// The worst outcome. Its remark also names what differs for the other requests, which the node does serve.
+    fn summary(&self) -> Option<(Outcome, String)> {
+        let mut results = self.0.iter().rev();
+        let (worst, mut remarks) = results.next()?.clone();
+        for (outcome, difference) in results {
+            if *outcome == Outcome::Translated && !difference.is_empty() {
+                remarks += &format!("; elsewhere {difference}");
+            }
+        }
+        Some((worst, remarks))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Report {
     /// The results by the address of their directive.
-    results: RefCell<HashMap<*const Directive, (Outcome, String)>>,
+    results: RefCell<HashMap<*const Directive, Results>>,
     is_muted: Cell<bool>,
 }
 
 impl Report {
-    /// A directive that several requests meet keeps its worst result.
     pub fn note(&self, directive: &Directive, outcome: Outcome, remark: &str) {
         if !self.is_muted.get() {
-            let mut results = self.results.borrow_mut();
-            let result = (outcome, remark.to_owned());
-            let known = results.entry(directive).or_insert(result.clone());
-            *known = result.max(known.clone());
+            self.results.borrow_mut().entry(directive).or_default().0.insert((outcome, remark.to_owned()));
         }
     }
 
@@ -105,9 +119,8 @@ impl Report {
         outer: Option<(Outcome, &str)>,
         emit: &mut dyn FnMut(&Directive, Outcome, &str),
     ) {
-        let results = self.results.borrow();
-        let noted =
-            results.get(&std::ptr::from_ref(directive)).map(|(outcome, remark)| (*outcome, &**remark));
+        let summary = self.results.borrow().get(&std::ptr::from_ref(directive)).and_then(Results::summary);
+        let noted = summary.as_ref().map(|(outcome, remark)| (*outcome, &**remark));
         let (outcome, remark) = noted.or(outer).unwrap_or_else(|| match directives::harmless(directive) {
             Some(why) => (Outcome::Unnecessary, why),
             None if directive.is("http") || directive.is_resolved => (Outcome::Translated, ""),

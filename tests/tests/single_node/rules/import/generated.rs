@@ -67,6 +67,12 @@ async fn generated_configurations_differ_only_as_reported() {
     compare(0..25).await;
 }
 
+/// Its `sub_filter` is translated for a proxied location, and unsupported for one with files.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directive_that_is_unsupported_in_one_location_names_its_difference_in_another() {
+    compare(972..973).await;
+}
+
 mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn two_thousand_configurations_differ_only_as_reported() {
