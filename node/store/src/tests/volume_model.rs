@@ -1,6 +1,6 @@
 //! Changes of objects while disks leave, fail and return, against a model that knows the last version of each key.
 
-use proptest::prelude::*;
+use proptest::{prelude::*, test_runner::TestRunner};
 
 use super::*;
 
@@ -51,18 +51,20 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..120)
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 6, max_shrink_time: 30_000, failure_persistence: None, ..ProptestConfig::default()
-    })]
+#[test]
+fn disks_that_come_and_go_have_the_last_version_and_no_other() {
+    // A case takes about a second, so this property gets an eighth of the cases that the others have.
+    let usual = ProptestConfig::default();
+    let cases = usual.cases.div_ceil(8);
+    let config = ProptestConfig { cases, max_shrink_time: 30_000, failure_persistence: None, ..usual };
 
-    #[test]
-    fn disks_that_come_and_go_have_the_last_version_and_no_other(
-        uses_first: bool, disk_bytes in prop_oneof![Just(SMALL), Just(LARGE)], steps in steps()
-    ) {
+    let inputs = (any::<bool>(), prop_oneof![Just(SMALL), Just(LARGE)], steps());
+    let outcome = TestRunner::new(config).run(&inputs, |(uses_first, disk_bytes, steps)| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(run(uses_first, disk_bytes, steps));
-    }
+        Ok(())
+    });
+    outcome.unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[derive(Default)]
