@@ -21,6 +21,7 @@
 //! never for time to pass.
 //! All traffic stays on this machine. Setup failures panic, and the results under test are returned.
 
+pub mod challenge;
 mod client;
 mod coding;
 mod content;

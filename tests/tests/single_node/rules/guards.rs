@@ -2,24 +2,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use aws_lc_rs::digest::{SHA256, digest};
+use starling_tests::challenge::solve;
 
 use super::*;
 
 const ANY: (&str, &str) = ("accept", "*/*");
-
-/// Does the work of the challenge's script, and returns the cookie.
-fn solve(challenge: &Response) -> String {
-    let is_solved = |pass: &String| {
-        digest(&SHA256, &pass.as_bytes()["starling_pass=".len()..]).as_ref().starts_with(&[0, 0])
-    };
-    let token = token_of(challenge);
-    (0..).map(|number| format!("{token}.{number}")).find(is_solved).expect("some number fits")
-}
-
-fn token_of(challenge: &Response) -> &str {
-    challenge.header("set-cookie").and_then(|cookie| cookie.split(';').next()).expect("it sets a cookie")
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_explicit_challenge_holds_for_every_client_but_the_exempt_ones() {

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use aws_lc_rs::digest::{SHA256, digest};
-use starling_tests::{Latch, Received, Reply, Response, TestOrigin};
+use starling_tests::{
+    Latch, Received, Reply, TestOrigin,
+    challenge::{solve, token_of},
+};
 
 use super::{
     assert_has,
@@ -16,19 +18,6 @@ use super::{
 const PAGE: (&str, &str) = ("accept", "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8");
 const RIGHT: (&str, &str) = ("authorization", "Basic YW5uOnJpZ2h0");
 const WRONG: (&str, &str) = ("authorization", "Basic YW5uOndyb25n");
-
-/// Does the work of the challenge's script, and returns the cookie.
-fn solve(challenge: &Response) -> String {
-    let is_solved = |pass: &String| {
-        digest(&SHA256, &pass.as_bytes()["starling_pass=".len()..]).as_ref().starts_with(&[0, 0])
-    };
-    let token = token_of(challenge);
-    (0..).map(|number| format!("{token}.{number}")).find(is_solved).expect("some number fits")
-}
-
-fn token_of(challenge: &Response) -> &str {
-    challenge.header("set-cookie").and_then(|cookie| cookie.split(';').next()).expect("it sets a cookie")
-}
 
 /// The wall clock decides what a second tab gets, so this accepts the page after the wait too.
 #[tokio::test(start_paused = true)]
