@@ -4,7 +4,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -80,7 +80,7 @@ impl RuntimeHeartbeat {
 /// A command to the BFD thread.
 enum Command {
     /// Adds a listening socket.
-    Listen(std::net::UdpSocket),
+    Listen(Arc<Socket>),
     Begin(Path, std::net::UdpSocket, watch::Sender<Report>),
     End(IpAddr),
 }
@@ -88,7 +88,8 @@ enum Command {
 /// A handle to the BFD thread.
 pub(super) struct Thread {
     orders: mpsc::Sender<Command>,
-    listening: Vec<(SocketAddr, Socket)>,
+    /// The thread owns the sockets, so its end frees their ports for the next process.
+    listening: Vec<(SocketAddr, Weak<Socket>)>,
 }
 
 impl Thread {
@@ -144,11 +145,11 @@ impl Thread {
                 .listening
                 .iter()
                 .filter(|(a, _)| address.ip().is_unspecified() && is_within(a, &address));
-            let within: Vec<&Socket> = within.map(|(_, socket)| socket).collect();
-            let bound = listener(address, &within).and_then(|bound| Ok((bound.try_clone()?, bound)));
-            let (bound, kept) = bound.map_err(|error| BgpError::Bfd { address, error })?;
-            orders.push(Command::Listen(bound.into()));
-            listening.push((address, kept));
+            let within: Vec<_> = within.filter_map(|(_, socket)| socket.upgrade()).collect();
+            let bound = listener(address, &within).map_err(|error| BgpError::Bfd { address, error })?;
+            let bound = Arc::new(bound);
+            listening.push((address, Arc::downgrade(&bound)));
+            orders.push(Command::Listen(bound));
         }
         let mut begun = Vec::new();
         for path in new {
@@ -190,6 +191,7 @@ async fn run(
 ) -> io::Result<()> {
     let started = Instant::now();
     let (mut listeners, mut sessions) = (Vec::new(), Vec::<Session>::new());
+    let mut owned = Vec::new();
     let mut looks = interval(BEAT);
     looks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -199,7 +201,10 @@ async fn run(
             biased;
             () = stop.cancelled() => break,
             Some(order) = orders.recv() => match order {
-                Command::Listen(listener) => listeners.push(UdpSocket::from_std(listener)?),
+                Command::Listen(listener) => {
+                    listeners.push(UdpSocket::from_std(listener.try_clone()?.into())?);
+                    owned.push(listener);
+                }
                 Command::Begin(path, sender, report) => {
                     let session = Session::begin(&path, sender, report, &sessions);
                     sessions.push(session);
@@ -326,12 +331,14 @@ fn micros(started: Instant) -> u64 {
 
 /// Binds a socket that overlaps the specific addresses of `within`. The kernel requires address reuse on all of them,
 /// which also lets other processes bind there while it is on.
-fn listener(address: SocketAddr, within: &[&Socket]) -> io::Result<Socket> {
+fn listener(address: SocketAddr, within: &[Arc<Socket>]) -> io::Result<Socket> {
     let socket = socket(address)?;
     if address.port() != PORT_MULTIHOP {
         socket.attach_filter(&only_from_next_hop(address.is_ipv4()))?;
     }
-    let share = |shares| within.iter().chain([&&socket]).try_for_each(|one| one.set_reuse_address(shares));
+    let share = |shares| {
+        within.iter().map(Arc::as_ref).chain([&socket]).try_for_each(|one| one.set_reuse_address(shares))
+    };
     share(!within.is_empty())?;
     let bound = socket.bind(&address.into());
     share(false)?;
@@ -413,11 +420,11 @@ mod tests {
     /// A router whose `local` is taken out of the configuration.
     #[test]
     fn a_socket_on_all_addresses_finds_room_beside_one_on_one() {
-        let one = listener("127.0.0.1:0".parse().unwrap(), &[]).unwrap();
+        let one = Arc::new(listener("127.0.0.1:0".parse().unwrap(), &[]).unwrap());
         let port = one.local_addr().unwrap().as_socket().unwrap().port();
         let any = SocketAddr::from(([0, 0, 0, 0], port));
         assert_eq!(listener(any, &[]).unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        let all = listener(any, &[&one]).unwrap();
+        let all = listener(any, std::slice::from_ref(&one)).unwrap();
         assert!(!one.reuse_address().unwrap() && !all.reuse_address().unwrap());
     }
 

@@ -52,6 +52,8 @@ async fn an_administrative_shutdown_is_signalled_and_the_thread_ends() {
     near.tasks.close();
     timeout(TEST_TIMEOUT, near.tasks.wait()).await.expect("it ends");
     assert_eq!(far.is(State::Down).await.downs, 0, "no failure");
+    std::net::UdpSocket::bind((a, 3784))
+        .expect("a successor gets the port while the former process still runs");
 }
 
 #[tokio::test(flavor = "multi_thread")]
