@@ -53,7 +53,7 @@ fi
 # An upgrade runs this script too, with the argument 1.
 [ "$1" -eq 0 ] || exit 0
 systemctl --quiet --no-reload disable starling.service starling-connect@.service || true
-[ ! -d /run/systemd/system ] || systemctl stop starling.service 'starling-connect@*.service' || true
+[ ! -d /run/systemd/system ] || systemctl stop starling.service starling-filter.socket 'starling-connect@*.service' || true
 
 %postun
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true

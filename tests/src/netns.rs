@@ -63,6 +63,25 @@ impl Net {
         place.unwrap_or_else(|| panic!("the network has no namespace left for {name}")).clone()
     }
 
+    /// The namespace that has this address.
+    pub fn place_at(&self, address: IpAddr) -> &Place {
+        self.guard.net().places.values().find(|place| place.address == address).expect("a namespace has it")
+    }
+
+    /// Makes the first router send the packets for an anycast address to one of its nodes.
+    pub fn route(&self, address: IpAddr, node: IpAddr) {
+        let (router, node) = (&self.guard.net().state.routers[0].namespace, node.to_string());
+        let found =
+            Command::new("ip").args(["-n", router, "route", "show", &node]).output().expect("ip runs");
+        let route = String::from_utf8_lossy(&found.stdout);
+        let interface = route.split(' ').nth(2).expect("the node is behind this router");
+        let line = format!("-n {router} route replace {address} via {node} dev {interface}");
+        assert!(
+            Command::new("ip").args(line.split(' ')).status().is_ok_and(|status| status.success()),
+            "ip {line}"
+        );
+    }
+
     /// Silently drops all packets from `from` to `to`. The other direction keeps working.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         let (IpAddr::V4(from), IpAddr::V4(to)) = (from, to) else { panic!("the network is IPv4 only") };
@@ -72,8 +91,7 @@ impl Net {
     /// Drops what arrives at this TCP port of a node. Its own connections keep working.
     pub fn close_port(&self, node: IpAddr, tcp: u16) {
         crate::require("nftables");
-        let place =
-            self.guard.net().places.values().find(|place| place.address == node).expect("it is a node");
+        let place = self.place_at(node);
         let rules = format!(
             "add table ip test; add chain ip test in {{ type filter hook input priority 0; }}; add rule ip test in tcp dport {tcp} drop"
         );

@@ -1,7 +1,7 @@
 //! Builds the parts of a node bottom-up, and drains them top-down. The logic lives in those parts.
 //!
 //! ```text
-//! build:  store → listeners → mesh (open) → purges → buckets → edge → routing → admin → mesh (start) → serve
+//! build:  store → listeners → mesh (open) → purges → buckets → edge → routing → flows → admin → mesh (start) → serve
 //! drain:  not ready → routes, vote → accepted purges → listeners → trust, gossip → front → edge → Raft → link → store → admin → logs
 //! ```
 
@@ -44,10 +44,9 @@ use starling_store::Store;
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub(crate) use self::{applied::Applied, settings::Settings};
+pub(crate) use self::{applied::Applied, core::Core, settings::Settings, tokens::cluster_secret};
 use self::{
     calls::Calls,
-    core::Core,
     listeners::{Listeners, Sockets},
     reload::{Reload, Started},
 };
@@ -57,6 +56,7 @@ pub use self::{
 };
 use crate::{
     config::{self, Config},
+    flows::MovedConnections,
     routing::{Announcers, Routing},
 };
 
@@ -68,6 +68,7 @@ pub struct Running {
     addresses: Addresses,
     reload: Arc<Reload>,
     routing: Routing,
+    moved: MovedConnections,
     analytics: Analytics,
     drain_timeout: Duration,
     sockets: Sockets,
@@ -113,8 +114,9 @@ impl Running {
     ) -> anyhow::Result<Self> {
         let lifetime_max_ms = config.store.object_lifetime_max_ms;
         let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
-        let mut listeners = Listeners::bind(&config, &identity, sources.is_some())?;
-        let (sockets, overlap) = (listeners.copy_sockets(&config)?, listeners.front.overlap());
+        let moved = MovedConnections::new(&config, &identity);
+        let mut listeners = Listeners::bind(&config, &identity, moved.flows.as_ref(), sources.is_some())?;
+        let (mut sockets, overlap) = (listeners.copy_sockets(&config)?, listeners.front.overlap());
         let admin_addresses = listeners.admin.addresses();
         let parse = move |name: &str, text: &str| {
             config::parse_service(name, text, lifetime_max_ms)
@@ -138,6 +140,7 @@ impl Running {
         let view = core.view(Arc::clone(&local));
         let connectors = connectors::start(&core, &view, &mut listeners.front);
         let routing = core.start_routing(announcers.at(core.public.clone()), &view, &listeners);
+        sockets.flows = moved.start(&config, &core, &listeners.front, &routing).await;
         clients::start(&core, &view, listeners.front.counters(), &routing.dns_server());
         let analytics = core.start_analytics(&config, &view);
         steering::start(&core, &view, &analytics, &routing.dns_server());
@@ -153,6 +156,7 @@ impl Running {
             listeners: &listeners,
             reconciler: &reconciler,
             routing: &routing,
+            moved: &moved,
             analytics: &analytics,
             acme: &acme,
             forwarder: &forwarder,
@@ -193,6 +197,7 @@ impl Running {
             overlap,
             reload,
             routing,
+            moved,
             analytics,
             stop_front,
             stop_admin,

@@ -5,6 +5,7 @@ pub mod app;
 pub mod config;
 mod congestion;
 pub mod doctor;
+mod flows;
 mod health;
 pub mod join;
 pub mod mesh;

@@ -38,6 +38,7 @@ pub mod tracer;
 pub mod trust;
 mod tunnel;
 pub mod turns;
+pub mod unix_channel;
 pub mod watched;
 
 /// Boxes the future of an `async fn`, so that its own crate compiles it. Otherwise each crate that awaits it compiles it again,

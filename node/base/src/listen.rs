@@ -5,6 +5,7 @@ mod connection_limiter;
 pub mod inherited;
 mod overlap;
 mod rate_limiter;
+pub mod shared_port;
 
 use std::{
     io,

@@ -171,6 +171,9 @@ pub(crate) enum Command {
     Settings(settings::SettingsOptions),
     /// List the alerts of the last day, or send a test to their recipients
     Alerts(crate::alerts::AlertsOptions),
+    /// Load the kernel's packet filter for the node whose socket is standard input; systemd starts this helper
+    #[command(hide = true)]
+    Filter,
 }
 
 /// The subjects of `starling --help`, each with its commands.
@@ -275,6 +278,7 @@ pub(crate) fn dispatch(command: Command) -> Result<u8, ClientError> {
         Command::Logout => block_on(login::logout()),
         Command::Records(options) => block_on(records::run(options)),
         Command::Requests(options) => block_on(requests::run(options)),
+        Command::Filter => routes::serve_filter(),
         Command::Settings(options) => block_on(settings::run(options)),
     }
 }

@@ -1,4 +1,5 @@
-//! `starling routes`, `drain` and `undrain`, and the health-check sidecars that pass routes to BIRD or ExaBGP.
+//! `starling routes`, `drain` and `undrain`, the health-check sidecars that pass routes to BIRD or ExaBGP, and the
+//! helper for the kernel's filter.
 
 use std::{
     fs::File as StdFile,
@@ -29,6 +30,7 @@ use super::{
 
 /// The interval at which `drain --wait` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const QUIET_TIMEOUT: Duration = Duration::from_secs(10);
 /// The check looks at every block of the node.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -65,7 +67,7 @@ pub struct DrainOptions {
     /// Drain even if the neighbours lack the capacity; the mesh's last route is still kept
     #[arg(long)]
     pub force: bool,
-    /// Wait until traffic is gone, the routes are withdrawn, and the mesh can do without the node
+    /// Wait until the routes are withdrawn, the mesh can do without the node, and its client connections have ended
     #[arg(long)]
     pub wait: bool,
     /// The longest wait
@@ -90,6 +92,7 @@ pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
     let mut answer = client.post("/v1/drain", &body, NETWORK_TIMEOUT).await?;
     let begun = Instant::now();
     let field = if options.pop { "drain_pop" } else { "drain_node" };
+    let mut progress = Progress::default();
     while options.wait && state(&answer) != DrainState::Drained {
         if begun.elapsed() >= options.timeout {
             show::print(&answer, options.client.json, |answer| show::drain(answer, options.pop));
@@ -105,19 +108,72 @@ pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
             break;
         }
         answer = routes[field].clone();
+        progress.show(own_connections(&routes));
         if state(&answer) == DrainState::Off {
             complain("starling: somebody has ended the drain");
             return Ok(FAILED);
         }
     }
-    let is_needed =
-        options.wait && !options.pop && !await_removable(&client, begun + options.timeout).await?;
+    let is_node_awaited = options.wait && !options.pop;
+    let is_needed = is_node_awaited && !await_removable(&client, begun + options.timeout).await?;
+    if is_node_awaited && state(&answer) == DrainState::Drained {
+        await_connections(&client, begun + options.timeout, progress).await?;
+    }
     show::print(&answer, options.client.json, |answer| show::drain(answer, options.pop));
     Ok(match state(&answer) {
         DrainState::Staged => FAILED,
         _ if is_needed => TIMED_OUT,
         _ => DONE,
     })
+}
+
+/// Waits for the connections that have outlived the node's routes. A WebSocket may never end, so the deadline is no failure.
+async fn await_connections(
+    client: &Client,
+    deadline: Instant,
+    mut progress: Progress,
+) -> Result<(), ClientError> {
+    loop {
+        let count = match client.get("/v1/routes", NETWORK_TIMEOUT).await {
+            Err(error) if error.is_transient() && Instant::now() < deadline => None,
+            routes => Some(own_connections(&routes?)),
+        };
+        match count {
+            Some(0) => return Ok(()),
+            Some(count) if Instant::now() >= deadline => {
+                complain(format_args!(
+                    "starling: the node still has {}, which a stop would break",
+                    connections(count)
+                ));
+                return Ok(());
+            }
+            Some(count) => progress.show(count),
+            None => {}
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// An earlier release reports none.
+fn own_connections(routes: &Value) -> u64 {
+    routes["flows"]["own_connections"].as_u64().unwrap_or(0)
+}
+
+fn connections(count: u64) -> String {
+    format!("{count} client {}", if count == 1 { "connection" } else { "connections" })
+}
+
+/// The number of connections that a drain has last shown, and when.
+#[derive(Default)]
+struct Progress(Option<(u64, Instant)>);
+
+impl Progress {
+    fn show(&mut self, count: u64) {
+        if count > 0 && self.0.is_none_or(|(shown, at)| shown != count && at.elapsed() >= PROGRESS_INTERVAL) {
+            complain(format_args!("starling: waiting, the node has {}", connections(count)));
+            self.0 = Some((count, Instant::now()));
+        }
+    }
 }
 
 /// Without routes, a load balancer must notice `/readyz`. Its own checks may be requests, so this waits only briefly.
@@ -226,6 +282,13 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
     };
     stop.cancel();
     Ok(if is_done { DONE } else { FAILED })
+}
+
+/// Runs the helper that loads the kernel's filter.
+pub(super) fn serve_filter() -> Result<u8, ClientError> {
+    let socket = io::stdin().as_fd().try_clone_to_owned().map_err(ClientError::Runtime)?;
+    starling_filter::serve(socket).map_err(|error| ClientError::Failed(format!("{error:#}")))?;
+    Ok(DONE)
 }
 
 /// Loads the sidecar's settings and the address of its node.

@@ -56,6 +56,7 @@ use starling_base::{
     listen::{Overlap, PassedSocket},
     machine::Machine,
 };
+use starling_flows::Flows;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -106,11 +107,17 @@ impl Front {
     /// Binds all listeners and loads all certificates; on failure nothing is left bound. It is to be called
     /// inside a runtime.
     pub fn bind(settings: Settings) -> Result<Self, BindError> {
-        Self::bind_queues(settings, Machine::current().queues())
+        Self::bind_with_flows(settings, None)
+    }
+
+    /// With `flows`, the HTTP/3 listeners pass on the datagrams of other nodes' connections, and let clients migrate.
+    #[doc(hidden)]
+    pub fn bind_with_flows(settings: Settings, flows: Option<&Flows>) -> Result<Self, BindError> {
+        Self::bind_queues(settings, Machine::current().queues(), flows)
     }
 
     /// Each TCP port gets `queues` tasks that accept, and each UDP port as many sockets.
-    fn bind_queues(settings: Settings, queues: usize) -> Result<Self, BindError> {
+    fn bind_queues(settings: Settings, queues: usize, flows: Option<&Flows>) -> Result<Self, BindError> {
         let tls = match settings.https.is_empty() {
             true => None,
             false => {
@@ -138,7 +145,10 @@ impl Front {
         }
         for &address in &settings.https {
             let tls = tls.as_ref().filter(|_| settings.http3 != Http3::Off);
-            match tls.map(|tls| listen_twice(address, tls, &settings, queues, &shared.overlap)).transpose() {
+            match tls
+                .map(|tls| listen_twice(address, tls, &settings, queues, &shared.overlap, flows))
+                .transpose()
+            {
                 Ok(Some((listener, beside))) => {
                     listeners.push(listener);
                     quic.push(beside);
@@ -163,6 +173,12 @@ impl Front {
     /// The listening sockets, by their addresses.
     pub fn sockets(&self) -> impl Iterator<Item = (SocketAddr, BorrowedFd<'_>)> {
         self.listeners.iter().map(|listener| (listener.address(), listener.socket()))
+    }
+
+    /// The addresses of the HTTP/3 listeners.
+    #[doc(hidden)]
+    pub fn quic_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.quic.iter().map(h3::Listener::address)
     }
 
     /// The sockets of HTTP/3, in the order in which another process must adopt them.
@@ -235,6 +251,7 @@ fn listen_twice(
     settings: &Settings,
     queues: usize,
     overlap: &Overlap,
+    flows: Option<&Flows>,
 ) -> Result<(Listener, h3::Listener), BindError> {
     /// A port that the system chooses is only known to be free for TCP.
     const CHOICES_MAX: usize = 16;
@@ -242,7 +259,7 @@ fn listen_twice(
     loop {
         let listener = listen(address, true, queues)?;
         let address_of_both = listener.address();
-        match h3::Listener::bind(address_of_both, tls, settings, queues, overlap) {
+        match h3::Listener::bind(address_of_both, tls, settings, queues, overlap, flows) {
             Ok(quic) => return Ok((listener, quic)),
             Err(h3::ListenError::Tls(error)) => return Err(error.into()),
             Err(h3::ListenError::Socket(source)) => {

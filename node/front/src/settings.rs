@@ -45,7 +45,8 @@ starling_proto::settings! {
         managed: Arc<Managed> = internal(|| Arc::new(Managed::new(false))),
         /// The source of QUIC's reset tokens. Nodes must not share it (RFC 9000 section 21.11).
         reset_secret: Option<ClusterSecret> = internal(|| None),
-        /// A client with a new address may reach another node, so QUIC asks it not to migrate (RFC 9000 section 5.2.3).
+        /// A client with a new address may reach another node, so QUIC asks it not to migrate (RFC 9000 section 5.2.3),
+        /// unless the nodes pass its packets on.
         is_anycast: bool = internal(|| false),
     }
     then Self::check;

@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
 pub use self::reading::{Listed, read, read_despite_doubts};
 use crate::{
@@ -164,6 +164,16 @@ impl<'a> FromIterator<&'a str> for Set {
     }
 }
 
+impl Set {
+    /// Its addresses, as networks that do not overlap.
+    pub fn networks(&self) -> impl Iterator<Item = IpNet> {
+        let Networks { v4, others } = &self.networks;
+        let v4 = v4.iter().flat_map(|&(first, last)| Ipv4Subnets::new(first.into(), last.into(), 0));
+        let v6 = others.iter().flat_map(|&(first, last)| Ipv6Subnets::new(first.into(), last.into(), 0));
+        v4.map(IpNet::V4).chain(v6.map(IpNet::V6))
+    }
+}
+
 impl From<Redirects> for Set {
     fn from(redirects: Redirects) -> Self {
         Self { len: redirects.count(), redirects, ..Self::default() }
@@ -214,6 +224,14 @@ mod tests {
         }
         assert!(!lists.contains("a", &Value::of("example.org")));
         assert!(!lists.contains("a", &Value::Address([192, 0, 2, 1].into())));
+    }
+
+    #[test]
+    fn the_networks_of_a_list_are_its_addresses_and_ranges() {
+        let set: Set =
+            ["192.0.2.1..192.0.2.4", "de", "2001:db8::/32", "255.255.255.255"].into_iter().collect();
+        let wanted = ["192.0.2.1/32", "192.0.2.2/31", "192.0.2.4/32", "255.255.255.255/32", "2001:db8::/32"];
+        assert_eq!(Vec::from_iter(set.networks().map(|network| network.to_string())), wanted);
     }
 
     proptest! {

@@ -15,7 +15,7 @@ use starling_proto::wire::{Call, Gossip, Hello, Reply};
 
 pub type Target = fn(&[u8]);
 
-pub const TARGETS: [(&str, Target); 24] = [
+pub const TARGETS: [(&str, Target); 25] = [
     ("http1", starling_front::fuzz::request),
     ("chunks", starling_front::fuzz::chunks),
     ("proxy", starling_front::fuzz::proxy_header),
@@ -25,6 +25,7 @@ pub const TARGETS: [(&str, Target); 24] = [
     ("dns", starling_anycast::dns::fuzz::query),
     ("beacon", beacon::query),
     ("rtr", starling_anycast::rpki::pdu::fuzz),
+    ("packet", starling_flows::fuzz),
     ("esi", markup::esi),
     ("html", markup::html),
     ("hello", |bytes| drop(wire::round_trip::<Hello>(bytes))),

@@ -8,17 +8,32 @@ use serde::{Deserialize, Serialize, Serializer};
 use starling_proto::traffic::Advert;
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, JsonBody, RoutesReport, add_route_aliases,
-    calls::NodeCall,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, FlowsReport, JsonBody, RoutesReport,
+    add_route_aliases, calls::NodeCall,
 };
 
 /// The time until a drain has begun or is staged.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The node's announcements and their reasons, and its moved connections.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Routes")]
+struct AllRoutes {
+    #[serde(flatten)]
+    routes: RoutesReport,
+    flows: Option<FlowsReport>,
+}
+
 // A report that is serialised with its released field names too.
 #[derive(JsonSchema)]
 #[schemars(inline)]
-pub(super) struct WithAliases(pub RoutesReport);
+pub(super) struct WithAliases(AllRoutes);
+
+impl WithAliases {
+    pub fn new(routes: RoutesReport, state: &AdminState) -> Self {
+        Self(AllRoutes { routes, flows: (state.flows)() })
+    }
+}
 
 impl Serialize for WithAliases {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -29,7 +44,7 @@ impl Serialize for WithAliases {
 }
 
 pub(super) async fn routes(api: Api) -> Answer<Json<WithAliases>> {
-    Ok(Json(WithAliases((api.state.routes)().ok_or_else(undecided)?)))
+    Ok(Json(WithAliases::new((api.state.routes)().ok_or_else(undecided)?, &api.state)))
 }
 
 /// The health-check sidecars poll this many times a second. A response shows that the node still makes decisions.

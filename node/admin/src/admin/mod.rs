@@ -123,7 +123,9 @@ pub use reports::{
     doctor::{Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding, Severity},
     keys::ServiceKey,
     purges::{PopApplied, PurgeBody, ReceiptList, ReceiptReport, WarmBody, WarmResult},
-    routes::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport},
+    routes::{
+        DrainBody, DrainState, DrainStatus, FlowsReport, Passing, PassingState, PopStatus, RoutesReport,
+    },
     status::{
         CacheStatus, MemoryStatus, MeshStatus, OriginStatus, PathStatus, ProblemReport, RegionStatus,
         StatusReport, StoreStatus,

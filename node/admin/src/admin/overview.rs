@@ -221,6 +221,10 @@ impl NodeCall for ReportCall {
         }
         let view = (state.view)();
         let load = view.members.get(&view.me).map(|me| me.load);
-        Ok(AnyReport(json!(NodeReport { status, routes: routes.map(WithAliases), load })))
+        Ok(AnyReport(json!(NodeReport {
+            status,
+            routes: routes.map(|routes| WithAliases::new(routes, state)),
+            load
+        })))
     }
 }

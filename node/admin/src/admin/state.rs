@@ -73,6 +73,7 @@ pub struct AdminState {
     pub routes: Getter<Option<RoutesReport>>,
     /// The adverts of `routes` alone.
     pub adverts: Getter<Option<Vec<Advert>>>,
+    pub flows: Getter<Option<super::FlowsReport>>,
     pub nodes: Nodes,
     pub analytics: Option<Analytics>,
     pub clock: Clock,

@@ -203,6 +203,7 @@ impl From<AdminState> for admin::AdminState {
             key_of: state.key_of,
             routes: state.routes,
             adverts: state.adverts,
+            flows: Arc::new(|| None),
             analytics: state.analytics,
             clock: state.clock,
             metrics: state.metrics,

@@ -31,6 +31,7 @@ use super::{
 use crate::{
     config::{self, Config},
     doctor::Examiner,
+    flows::MovedConnections,
     mesh::MeshSettings,
     routing::Routing,
     status::{self, MeshReporter, Reporter},
@@ -42,6 +43,7 @@ pub struct Deps<'a> {
     pub listeners: &'a Listeners,
     pub reconciler: &'a Reconciler,
     pub routing: &'a Routing,
+    pub(crate) moved: &'a MovedConnections,
     pub analytics: &'a Analytics,
     pub acme: &'a Acme,
     pub forwarder: &'a Forwarder,
@@ -120,6 +122,9 @@ impl Deps<'_> {
             public: getter(&core.public.subscribe(), |public| public.borrow().clone()),
             routes: getter(&routes, |routes| routes.report()),
             adverts: getter(&routes, |routes| routes.adverts()),
+            flows: getter(&reporter, |reporter| {
+                Some(reporter.moved.report(reporter.front_counters.connections_open.get()))
+            }),
             dns_server: Some(routing.dns_server()),
             dns_targets: getter(acme, certificates::dns_targets),
             view,
@@ -180,6 +185,7 @@ impl Deps<'_> {
                 leases: mesh.replication.leases.clone(),
             }),
             routes: self.routing.driver(),
+            moved: self.moved.clone(),
             settings: self.reload.settings.clone(),
             zones: self.routing.zones(),
             roster: core.roster.clone(),
@@ -242,6 +248,7 @@ impl Deps<'_> {
         metrics.register(routing.driver());
         metrics.register(self.reload.settings.clone());
         metrics.register(routing.bgp());
+        metrics.register(self.moved.clone());
         metrics.register(routing.dns_metrics());
         metrics.register(core.roster.clone());
         if let Some(mesh) = &core.mesh {

@@ -132,8 +132,7 @@ impl Core {
         });
         let commit = starling_state::shares::within_shares(store.catalog(), purges.committer());
         let records = Records::new(store.catalog(), identity.id, clock, commit);
-        let secret =
-            config.front.secret.clone().or_else(|| tokens::default_secret(&identity, config.mesh.as_ref()));
+        let secret = tokens::cluster_secret(config, &identity);
         let tokens = Tokens::new(config.admin.tokens.clone())
             .and(IssuedTokens::new(records.clone(), secret.clone()))
             .trusting(trust.clone());

@@ -42,6 +42,7 @@ pub(super) fn hold_back(new: &mut Config, running: &Config) -> BTreeSet<&'static
         ("admin", restore_presence(&mut new.admin_certificate, &running.admin_certificate)),
         ("prefetch", restore(&mut new.prefetch, &running.prefetch)),
         ("relay", restore(&mut new.relay, &running.relay)),
+        ("flows", restore(&mut new.flows, &running.flows)),
         ("log", restore(&mut new.log, &running.log)),
         (CAPACITY, restore(&mut new.capacity, &running.capacity)),
     ];
@@ -113,6 +114,7 @@ mod tests {
             ("functions.calls_max = 7", "functions"),
             ("prefetch.refresh = false", "prefetch"),
             ("relay.enabled = false", "relay"),
+            ("flows.enabled = false", "flows"),
         ] {
             let mut new = parse(&format!("{text}\nrequests.keep = false"));
             assert!(hold_back(&mut new, &running).contains(section), "{text}");

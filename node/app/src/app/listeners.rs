@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use starling_admin::admin::Admin;
 use starling_base::{identity::Identity, listen::PassedSocket, secret::ClusterSecret};
+use starling_flows::Flows;
 use starling_front::{self as front, Certificates, Front};
 use starling_proto::roster::Public;
 
@@ -32,6 +33,8 @@ pub struct Sockets {
     /// The TCP listeners for clients. The service manager keeps these too.
     pub clients: Vec<PassedSocket>,
     pub others: Vec<PassedSocket>,
+    /// The second socket of the link's UDP port.
+    pub flows: Option<PassedSocket>,
 }
 
 impl Listeners {
@@ -42,16 +45,22 @@ impl Listeners {
             .map(|(address, (_, socket))| PassedSocket::copy(*address, socket));
         let mut others = self.admin.copy_sockets()?;
         others.extend(self.front.copy_quic_sockets()?);
-        Ok(Sockets { clients: clients.collect::<Result<_, _>>()?, others })
+        Ok(Sockets { clients: clients.collect::<Result<_, _>>()?, others, flows: None })
     }
 
     /// Only the node that owns the process shares its listeners with the service manager.
-    pub fn bind(config: &Config, identity: &Identity, owns_process: bool) -> anyhow::Result<Self> {
-        let mut front = Front::bind(front::Settings {
+    pub fn bind(
+        config: &Config,
+        identity: &Identity,
+        flows: Option<&Flows>,
+        owns_process: bool,
+    ) -> anyhow::Result<Self> {
+        let settings = front::Settings {
             reset_secret: identity.keypair.derive_secret(b"front").map(|key| ClusterSecret::derive(&key)),
             is_anycast: config.anycast.is_some(),
             ..config.front.clone()
-        })?;
+        };
+        let mut front = Front::bind_with_flows(settings, flows)?;
         if owns_process && service_manager::is_present() {
             front.outlive();
         }

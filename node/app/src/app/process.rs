@@ -227,6 +227,8 @@ impl Process {
         let (config, started) = node.reload.fallback().expect("the node of a process has sources");
         self.requests = None;
         let mesh_address = node.addresses.mesh;
+        // Other nodes pass on the packets of this process's connections also while no process runs the node.
+        let _until_started = node.moved.hand_over_at_drop();
         self.retired.spawn(node.retire(config.machine.overlap_timeout, self.stopping.clone()));
 
         let Err(error) = successor.start(mesh_address).await else {

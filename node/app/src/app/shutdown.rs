@@ -70,7 +70,8 @@ impl Running {
     pub(super) fn copy_sockets(&self) -> io::Result<Vec<PassedSocket>> {
         let of_link = self.core.link().and_then(|link| link.copy_quic_socket().transpose());
         let own = self.sockets.clients.iter().chain(&self.sockets.others);
-        own.map(|own| PassedSocket::copy(own.address, &own.socket)).chain(of_link).collect()
+        let copy = |own: &PassedSocket| PassedSocket::copy(own.address, &own.socket);
+        own.map(copy).chain(of_link).chain(self.sockets.flows.iter().map(copy)).collect()
     }
 
     /// Gives up all that only one process can have: the node's place in the mesh, its ports and its data directory.
@@ -146,6 +147,7 @@ impl Running {
     async fn withdraw(&mut self) {
         // The copies would keep the listeners open.
         self.sockets = Sockets::default();
+        self.moved.release_listeners();
         let core = &self.core;
         core.draining.send_replace(true);
         core.edge.flush_writes().await;

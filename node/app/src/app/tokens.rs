@@ -10,15 +10,15 @@ use starling_base::{
 use starling_edge::PurgeGuard;
 use starling_proto::ticket::Admission;
 
-use crate::mesh::MeshSettings;
+use crate::config::Config;
 
-/// The key for secrets in the catalog where the operator gave no cluster secret. A mesh with tickets has none.
-pub fn default_secret(identity: &Identity, mesh: Option<&MeshSettings>) -> Option<ClusterSecret> {
-    match mesh {
+/// The operator's cluster secret, or else one that needs none. A mesh with tickets has no such default.
+pub fn cluster_secret(config: &Config, identity: &Identity) -> Option<ClusterSecret> {
+    config.front.secret.clone().or_else(|| match &config.mesh {
         None => lone_secret(&identity.keypair),
         // Any process on this machine may join an open mesh, so it has nothing that only its members know.
         Some(mesh) => mesh.is_open().then(|| ClusterSecret::derive(b"open mesh")),
-    }
+    })
 }
 
 pub fn lone_secret(key: &libp2p_identity::Keypair) -> Option<ClusterSecret> {

@@ -55,6 +55,8 @@ const SCOPES: &[(&str, Scope, &str)] = &[
     ("anycast", Machine, "capacity in_flight_max queue bandwidth_bytes load damping drain"),
     ("anycast", Machine, "providers failover_pops overrides bgp bird exabgp ask rpki blackhole"),
     ("anycast", Mesh, "pops"),
+    ("flows", Machine, "helper"),
+    ("flows", Mesh, "enabled search_rate drop_list"),
 ];
 
 /// The keys of a node's file, sorted by whether this machine can take them.

@@ -56,6 +56,7 @@ starling_proto::settings! {
         prefetch: starling_prefetch::Settings = table(),
         relay: starling_relay::Settings = table(),
         anycast: Option<anycast::Settings> = optional_table(),
+        flows: starling_flows::Settings = table(),
         /// A node without `[anycast]` also reports its load against a capacity.
         capacity: anycast::Capacity = internal(anycast::Capacity::default),
         /// Warnings about settings that are valid but probably unintended.

@@ -3,9 +3,9 @@
 use std::{env, io, os::fd::AsFd};
 
 use anyhow::{Context, bail};
-use starling_base::{listen::PassedSocket, machine::Machine};
+use starling_base::{listen::PassedSocket, machine::Machine, unix_channel::Channel};
 
-use super::{DETACH, Message, ROLE, TAKE_OVER, channel::Channel, own_command};
+use super::{DETACH, Message, ROLE, TAKE_OVER, own_command};
 use crate::{config::Config, doctor, process::service_manager};
 
 /// The rest of a longer cause is only in the log.

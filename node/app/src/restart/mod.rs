@@ -9,7 +9,6 @@
 //!
 //! The new process may say `failed` at any step. The next release must understand these messages, and those of a request and of [`former`].
 
-mod channel;
 pub(crate) mod former;
 mod inheritance;
 mod request;

@@ -14,9 +14,10 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
+use starling_base::unix_channel::Channel;
 use tokio::net::UnixListener;
 
-use super::{address_of, channel::Channel, listen};
+use super::{address_of, listen};
 
 const ROOT: u32 = 0;
 const PURPOSE: &str = "restart";

@@ -18,10 +18,10 @@ use nix::{
     unistd::Pid,
 };
 use socket2::{Domain, Socket, Type};
-use starling_base::{listen::PassedSocket, tasks::spawn_blocking};
+use starling_base::{listen::PassedSocket, tasks::spawn_blocking, unix_channel::Channel};
 use tokio::time::{Instant, sleep};
 
-use super::{DETACH, Message, channel::Channel, own_command};
+use super::{DETACH, Message, own_command};
 use crate::process::service_manager;
 
 /// The time for the checks, for the start, and to become ready. Clients wait during the start.

@@ -57,6 +57,7 @@ pub struct Reporter {
     pub trust: Trust,
     pub mesh: Option<MeshReporter>,
     pub routes: Routes,
+    pub(crate) moved: crate::flows::MovedConnections,
     pub zones: crate::routing::Zones,
     pub forwarder: starling_forward::Forwarder,
     pub roster: Option<RosterManager>,

@@ -33,6 +33,9 @@ impl Reporter {
         problems.extend(self.checker.diagnosis());
         problems.extend(self.connectors.diagnosis());
         problems.extend(self.functions.diagnosis());
+        let view = self.mesh.as_ref().map(|mesh| mesh.view.borrow().clone());
+        problems
+            .extend(self.moved.diagnosis(view).into_iter().map(|one| one.about("node", &self.labels.node)));
         problems.extend(self.settings.diagnosis());
         problems.extend(self.roster.iter().flat_map(RosterManager::diagnosis));
         problems.extend(self.store.space_problem());

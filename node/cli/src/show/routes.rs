@@ -2,9 +2,11 @@
 
 use std::fmt::Write;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 use starling_admin::admin::{
-    BlackholeStatus, Blackholes, DrainState, DrainStatus, RoutesReport, add_route_aliases,
+    BlackholeStatus, Blackholes, DrainState, DrainStatus, FlowsReport, PassingState, RoutesReport,
+    add_route_aliases,
 };
 use starling_proto::traffic::{Advert, Attributes, Fitness};
 
@@ -48,6 +50,10 @@ pub(crate) fn routes(mut answer: Value) -> String {
             text.extend(router.fault.as_ref().map(|fault| format!(": {fault}")));
             text.push('\n');
         }
+        // An earlier release reports none.
+        if let Ok(flows) = FlowsReport::deserialize(&answer["flows"]) {
+            write_flows(&mut text, &flows);
+        }
         for pop in &report.pops {
             let (load, what) = pop.report.pressure.tightest();
             let _ = writeln!(
@@ -66,6 +72,30 @@ pub(crate) fn routes(mut answer: Value) -> String {
         }
         text
     })
+}
+
+fn write_flows(text: &mut String, flows: &FlowsReport) {
+    if flows.quic.state != PassingState::Off {
+        let (own, moved) = (flows.own_connections, flows.moved_connections);
+        let _ = writeln!(text, "flows   {own} own connections, {moved} TCP connections of other nodes");
+    }
+    for (protocol, passing) in [("TCP", &flows.tcp), ("QUIC", &flows.quic)] {
+        let (passed, received) = (passing.passed, passing.received);
+        let _ = match passing.state {
+            PassingState::Off => Ok(()),
+            PassingState::On => {
+                writeln!(text, "flows   {protocol}: {passed} packets passed on, {received} received")
+            }
+            PassingState::Failed => writeln!(text, "flows   {protocol}: moved connections break"),
+        };
+    }
+    if flows.banned_networks > 0 || flows.banned_packets > 0 {
+        let (networks, packets) = (flows.banned_networks, flows.banned_packets);
+        let _ = writeln!(text, "bans    {networks} networks in the kernel, {packets} packets dropped");
+    }
+    if let Some(problem) = &flows.problem {
+        let _ = writeln!(text, "note    {problem}");
+    }
 }
 
 pub(crate) fn blackholes(Blackholes { blackholes }: Blackholes) -> String {

@@ -210,11 +210,25 @@ const Fill = ({ store = {}, tier }) => (
   <Meter ratio={store[`${tier}_bytes`] / store[`${tier}_bytes_max`]}>{bytes(store[`${tier}_bytes`])}</Meter>
 );
 
+/** What a node passes on for moved connections, and what its kernel drops. */
+function linesOfFlows({ tcp, quic, own_connections, banned_networks, banned_packets, problem }) {
+  const lines = [];
+  if (quic.state === 'on') {
+    const packets = `${count(tcp.passed + quic.passed)} packets passed on, ${count(tcp.received + quic.received)} received`;
+    lines.push(['good', 'Moved connections', `${packets}, ${count(own_connections)} own connections`]);
+  }
+  if (banned_networks) {
+    lines.push(['info', 'Banned networks', `${count(banned_networks)}, with ${count(banned_packets)} packets dropped`]);
+  }
+  if (problem) lines.push(['warn', 'Moved connections and bans', problem]);
+  return lines;
+}
+
 /** What the nodes of a PoP announce, and why. A line names its nodes unless all agree. */
 function Routes({ nodes }) {
   const lines = new Map();
   for (const node of nodes) {
-    const { adverts, weights, routers, notes, rpki } = routesOf(node);
+    const { adverts, weights, routers, notes, rpki, flows } = routesOf(node);
     const own = [
       ...adverts.map(({ prefix, attributes, reason }) => [attributes ? 'good' : 'idle', prefix, reason]),
       ...weights.pops.map(({ weight, reason }) => [weight ? 'good' : 'idle', `DNS weight ${weight}`, reason]),
@@ -229,6 +243,7 @@ function Routes({ nodes }) {
         `RPKI ${prefix} ${validity.replace('_', ' ')}`,
         reason,
       ]),
+      ...(flows ? linesOfFlows(flows) : []),
       ...notes.map((note) => ['info', 'Note', note]),
     ];
     for (const line of own) lines.set(`${line}`, { line, names: [...(lines.get(`${line}`)?.names ?? []), node.node] });

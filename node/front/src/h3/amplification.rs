@@ -16,7 +16,7 @@
 use std::{
     collections::HashMap,
     io::{self, IoSliceMut},
-    net::{IpAddr, SocketAddr, UdpSocket},
+    net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -24,7 +24,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quinn::{
-    AsyncUdpSocket, Incoming, Runtime, TokioRuntime, UdpPoller,
+    AsyncUdpSocket, Incoming, UdpPoller,
     udp::{EcnCodepoint, RecvMeta, Transmit},
 };
 
@@ -69,8 +69,8 @@ struct Datagram {
 }
 
 impl LimitedSocket {
-    pub(super) fn new(socket: UdpSocket) -> io::Result<Self> {
-        Ok(Self { socket: TokioRuntime.wrap_udp_socket(socket)?, accounts: Mutex::default() })
+    pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>) -> Self {
+        Self { socket, accounts: Mutex::default() }
     }
 
     /// Applies the limit to a handshake that is about to be accepted, unless a token has validated its address.

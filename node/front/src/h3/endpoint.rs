@@ -2,20 +2,23 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use aws_lc_rs::hmac;
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures_util::FutureExt;
 use quinn::{
     ConnectionError, Endpoint, EndpointConfig, IdleTimeout, Incoming, MtuDiscoveryConfig, RecvStream,
-    SendStream, ServerConfig, TransportConfig, VarInt,
+    Runtime, SendStream, ServerConfig, TransportConfig, VarInt,
     crypto::{CryptoError, HmacKey, rustls::HandshakeData},
 };
-use quinn_proto::HashedConnectionIdGenerator;
 use rustls_pki_types::CertificateDer;
 use starling_base::{
     congestion,
     handler::Scheme,
     listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained, Overlap, PassedSocket},
     secret::ClusterSecret,
+};
+use starling_flows::{
+    Flows,
+    quic::{ConnectionIds, RESET_TOKEN_BYTES},
 };
 use starling_proto::{http3::Code, priority::QuicWindow};
 use tokio::{
@@ -28,6 +31,7 @@ use super::{
     Handshake, Link,
     amplification::LimitedSocket,
     connection, number,
+    passing::PassingSocket,
     sockets::{self, Place, Port, SocketIds},
     tokens,
     upload::{CONNECTION_WINDOW, STREAM_WINDOW},
@@ -78,16 +82,19 @@ impl Listener {
         settings: &Settings,
         sockets: usize,
         overlap: &Overlap,
+        flows: Option<&Flows>,
     ) -> Result<Self, ListenError> {
         let mut config = ServerConfig::with_crypto(Arc::new(tls.quic()?));
         config
             .transport_config(Arc::new(transport(&settings.limits)))
-            .migration(!settings.is_anycast)
+            .migration(!settings.is_anycast || flows.is_some())
             .max_incoming(INCOMING_MAX)
             .incoming_buffer_size(INCOMING_BYTES_MAX / 16)
             .incoming_buffer_size_total(INCOMING_BYTES_MAX);
         tokens::enable(&mut config, settings.secret.as_ref());
         let port = sockets::bind(address, sockets)?;
+        let ids = flows.map_or_else(|| own_ids(settings.reset_secret.as_ref()), Flows::connection_ids);
+        let runtime = Arc::new(quinn::TokioRuntime);
         let endpoint = |(position, &number): (usize, &u16)| {
             let place = Place {
                 number,
@@ -96,15 +103,26 @@ impl Listener {
                 is_inherited: port.is_inherited,
                 overlap: overlap.clone(),
             };
-            let own = endpoint_config(settings.reset_secret.as_ref(), place);
-            let socket = Arc::new(LimitedSocket::new(port.sockets[usize::from(number)].try_clone()?)?);
-            let runtime = Arc::new(quinn::TokioRuntime);
-            let endpoint =
-                Endpoint::new_with_abstract_socket(own, Some(config.clone()), socket.clone(), runtime)?;
+            let mut socket = runtime.wrap_udp_socket(port.sockets[usize::from(number)].try_clone()?)?;
+            if let Some(flows) = flows.cloned() {
+                socket = Arc::new(PassingSocket { socket, address, flows });
+            }
+            let socket = Arc::new(LimitedSocket::new(socket));
+            let own = endpoint_config(ids.clone(), place);
+            let endpoint = Endpoint::new_with_abstract_socket(
+                own,
+                Some(config.clone()),
+                socket.clone(),
+                runtime.clone(),
+            )?;
             io::Result::Ok(SocketEndpoint { socket, endpoint })
         };
         let endpoints = port.own.iter().enumerate().map(endpoint).collect::<io::Result<_>>()?;
         Ok(Self { endpoints, address, port })
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
     }
 
     pub(crate) fn copy_sockets(&self) -> impl Iterator<Item = io::Result<PassedSocket>> {
@@ -120,38 +138,34 @@ pub(crate) enum ListenError {
     Tls(#[from] TlsError),
 }
 
-/// With the same keys, a restarted node recognises the connections of its last run, and resets them at their next packet (RFC
+/// With the same secret, a restarted node recognises the connections of its last run, and resets them at their next packet (RFC
 /// 9000 section 10.3).
-fn endpoint_config(secret: Option<&ClusterSecret>, place: Place) -> EndpointConfig {
-    let mut config = EndpointConfig::default();
-    if let Some(secret) = secret {
-        config.reset_key(Arc::new(ResetKey(hmac::Key::new(
-            hmac::HMAC_SHA256,
-            &secret.subkey::<32>("QUIC resets"),
-        ))));
-    }
-    let id_key = secret.map(|secret| u64::from_le_bytes(secret.subkey("QUIC connection ids")));
-    config.cid_generator(move || {
-        let all = id_key.map(HashedConnectionIdGenerator::from_key).unwrap_or_default();
-        Box::new(SocketIds { all, place: place.clone() })
-    });
+fn own_ids(secret: Option<&ClusterSecret>) -> ConnectionIds {
+    ConnectionIds::alone(
+        &secret.cloned().unwrap_or_else(|| ClusterSecret::derive(&rand::random::<[u8; 32]>())),
+    )
+}
+
+fn endpoint_config(ids: ConnectionIds, place: Place) -> EndpointConfig {
+    let mut config = EndpointConfig::new(Arc::new(ResetKey(ids.clone())));
+    config.cid_generator(move || Box::new(SocketIds { of_node: ids.clone(), place: place.clone() }));
     config
 }
 
-/// `quinn` implements the trait for the keys of one library only, which depends on its features.
-struct ResetKey(hmac::Key);
+/// `quinn` signs a connection id to get its reset token.
+struct ResetKey(ConnectionIds);
 
 impl HmacKey for ResetKey {
-    fn sign(&self, data: &[u8], signature: &mut [u8]) {
-        signature.copy_from_slice(hmac::sign(&self.0, data).as_ref());
+    fn sign(&self, id: &[u8], token: &mut [u8]) {
+        token.copy_from_slice(&self.0.reset_token(id));
     }
 
     fn signature_len(&self) -> usize {
-        self.0.algorithm().tag_len()
+        RESET_TOKEN_BYTES
     }
 
-    fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), CryptoError> {
-        hmac::verify(&self.0, data, signature).map_err(|_| CryptoError)
+    fn verify(&self, id: &[u8], token: &[u8]) -> Result<(), CryptoError> {
+        verify_slices_are_equal(&self.0.reset_token(id), token).map_err(|_| CryptoError)
     }
 }
 
@@ -185,11 +199,12 @@ pub(crate) struct QuicAcceptor {
 
 impl QuicAcceptor {
     /// Serves until `closing`, then until the remaining clients are gone or the drain times out.
-    pub(crate) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
+    pub(crate) async fn run(self: Arc<Self>, mut listener: Listener) -> Drained {
         let unvalidated = ConnectionLimiter::new(UNVALIDATED);
         // `listener` keeps every socket open until all are done.
         let accept = |endpoint| Arc::clone(&self).accept(endpoint, listener.address, unvalidated.clone());
         let loops: JoinSet<_> = listener.endpoints.iter().cloned().map(accept).collect();
+        self.closing.run_until_cancelled(listener.port.follow_former(&self.shared.overlap)).await;
         sum(loops.join_all().await)
     }
 

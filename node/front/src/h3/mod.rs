@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`endpoint`] | the UDP port: handshakes and shutdown |
 //! | [`sockets`] | the sockets of that port, and which one gets a packet |
+//! | [`passing`] | the datagrams of connections that another node has |
 //! | [`amplification`] | the limit on what an unvalidated address is sent |
 //! | [`connection`] | a connection: its limits, its streams, its end |
 //! | [`control`] | the client's unidirectional streams |
@@ -21,6 +22,7 @@ mod connection;
 mod control;
 mod endpoint;
 mod outbox;
+mod passing;
 mod request_reader;
 pub(crate) mod sockets;
 mod stream;

@@ -5,7 +5,7 @@
 //! process, by the first byte of their id.
 //!
 //! Closing a socket renumbers the others. A process therefore keeps all sockets of the port open, passes them on, and reads those
-//! that no earlier process still reads.
+//! that no earlier process still reads. The ids of other nodes have any number, so none may lead to a socket that nobody reads.
 
 use std::{
     io,
@@ -16,24 +16,22 @@ use std::{
 
 use nix::{
     libc::{
-        BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_H, BPF_JA, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD,
-        BPF_RET, sock_filter, sock_fprog,
+        BPF_ABS, BPF_ALU, BPF_B, BPF_H, BPF_JA, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET,
+        sock_filter,
     },
-    sys::{
-        socket::{setsockopt, sockopt::AttachReusePortCbpf},
-        stat::fstat,
-    },
+    sys::stat::fstat,
 };
-use quinn_proto::{ConnectionId, ConnectionIdGenerator, HashedConnectionIdGenerator, InvalidCid};
-use socket2::SockRef;
-use starling_base::listen::{self, Overlap, inherited};
+use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
+use starling_base::listen::{
+    self, Overlap, inherited,
+    shared_port::{self, step},
+};
+use starling_flows::quic::{ConnectionIds, ID_BYTES, NAMING_BYTES};
 
-const HASHED_BYTES: usize = 8;
-/// The hashed part of an id has only 24 random bits, and `quinn` does not check that the id of a Retry is unused. Without these further
-/// bytes, some handshakes at a busy node would reach another client's connection, and time out.
-const RANDOM_BYTES: usize = 4;
 /// Where an id has the number of its socket.
-const NUMBER_AT: usize = HASHED_BYTES + RANDOM_BYTES;
+const NUMBER_AT: usize = NAMING_BYTES;
+/// Packets for the sockets of a former process are lost for at most this long after its end.
+const FORMER_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(crate) struct Port {
@@ -41,6 +39,8 @@ pub(crate) struct Port {
     pub(crate) sockets: Vec<UdpSocket>,
     /// The numbers of those that this process reads.
     pub(crate) own: Vec<u16>,
+    /// The numbers of those that former processes read.
+    former: Vec<u16>,
     pub(super) is_inherited: bool,
     claims: Vec<unix::UnixDatagram>,
 }
@@ -53,7 +53,7 @@ pub(crate) fn bind(address: SocketAddr, count: usize) -> io::Result<Port> {
         // It does not share its port yet, so this fails if another process is there.
         sockets.push(listen::quic(address)?);
     }
-    let mut port = Port { sockets, own: Vec::new(), is_inherited, claims: Vec::new() };
+    let mut port = Port { sockets, own: Vec::new(), former: Vec::new(), is_inherited, claims: Vec::new() };
     match port.claim(count).and_then(|()| port.steer()) {
         Err(error) if !is_inherited => {
             tracing::warn!(%address, %error, "HTTP/3 has one socket instead of {count}");
@@ -66,66 +66,86 @@ pub(crate) fn bind(address: SocketAddr, count: usize) -> io::Result<Port> {
 }
 
 impl Port {
-    /// A claim is a name in the abstract namespace of unix(7), which the kernel frees however the process ends.
     fn claim(&mut self, count: usize) -> io::Result<()> {
         for number in 0..u16::MAX {
             if usize::from(number) == self.sockets.len() {
-                self.sockets.push(another(&self.sockets[0])?);
+                self.sockets.push(shared_port::another(&self.sockets[0])?);
             }
-            let name = format!("starling-quic-{}", fstat(&self.sockets[usize::from(number)])?.st_ino);
-            match unix::UnixDatagram::bind_addr(&unix::SocketAddr::from_abstract_name(name)?) {
+            match unix::UnixDatagram::bind_addr(&self.claim_of(number)?) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => continue,
                 claim => self.claims.push(claim?),
             }
             self.own.push(number);
             if self.own.len() == count {
+                self.former = self.read_by_others()?;
                 return Ok(());
             }
         }
         Err(io::ErrorKind::AddrInUse.into())
     }
 
+    /// A claim is a name in the abstract namespace of unix(7), which the kernel frees however the process ends.
+    fn claim_of(&self, number: u16) -> io::Result<unix::SocketAddr> {
+        let name = format!("starling-quic-{}", fstat(&self.sockets[usize::from(number)])?.st_ino);
+        unix::SocketAddr::from_abstract_name(name)
+    }
+
+    fn read_by_others(&self) -> io::Result<Vec<u16>> {
+        let mut numbers = Vec::new();
+        for number in (0..self.sockets.len() as u16).filter(|number| !self.own.contains(number)) {
+            if unix::UnixDatagram::unbound()?.connect_addr(&self.claim_of(number)?).is_ok() {
+                numbers.push(number);
+            }
+        }
+        Ok(numbers)
+    }
+
+    /// Steers packets away from the sockets of each former process that ends, until a successor takes over the steering.
+    pub(crate) async fn follow_former(&mut self, overlap: &Overlap) {
+        while !self.former.is_empty() {
+            tokio::time::sleep(FORMER_CHECK_EVERY).await;
+            if overlap.has_begun() {
+                return;
+            }
+            let Ok(former) = self.read_by_others() else { continue };
+            if former != self.former {
+                self.former = former;
+                if let Err(error) = self.steer() {
+                    tracing::warn!(%error, "HTTP/3 packets of other nodes may be lost");
+                }
+            }
+        }
+    }
+
     fn steer(&self) -> io::Result<()> {
         if self.sockets.len() == 1 {
             return Ok(());
         }
-        let step = |code: u32, k| sock_filter { code: code as u16, jt: 0, jf: 0, k };
         let load_byte = |offset| step(BPF_LD | BPF_B | BPF_ABS, offset);
+        let choose = |value: u32, number: u16| {
+            [sock_filter { jf: 1, ..step(BPF_JMP | BPF_JEQ, value) }, step(BPF_RET, number.into())]
+        };
+        // A short header names its socket, unless nobody reads that.
+        let mut of_short_header = vec![step(BPF_LD | BPF_H | BPF_ABS, 1 + NUMBER_AT as u32)];
+        of_short_header
+            .extend(self.own.iter().chain(&self.former).flat_map(|&number| choose(number.into(), number)));
+        of_short_header.push(load_byte(1));
+
         let mut program = vec![
             // The highest bit marks a long header, whose id begins at byte 6 instead of 1 (RFC 8999 section 5).
             load_byte(0),
             sock_filter { jf: 2, ..step(BPF_JMP | BPF_JSET, 0x80) },
             load_byte(6),
-            step(BPF_JMP | BPF_JA, 4),
-            // A short header names its socket, unless that has ended with an earlier run.
-            step(BPF_LD | BPF_H | BPF_ABS, 1 + NUMBER_AT as u32),
-            sock_filter { jt: 1, ..step(BPF_JMP | BPF_JGE, self.sockets.len() as u32) },
-            step(BPF_RET | BPF_A, 0),
-            load_byte(1),
-            // The first byte of the id picks one of this process's sockets.
-            step(BPF_ALU | BPF_MOD, self.own.len() as u32),
+            step(BPF_JMP | BPF_JA, of_short_header.len() as u32),
         ];
-        for (place, number) in (0..).zip(&self.own) {
-            program.extend([
-                sock_filter { jf: 1, ..step(BPF_JMP | BPF_JEQ, place) },
-                step(BPF_RET, (*number).into()),
-            ]);
-        }
+        program.extend(of_short_header);
+        // The first byte of the id picks one of this process's sockets.
+        program.push(step(BPF_ALU | BPF_MOD, self.own.len() as u32));
+        program.extend((0..).zip(&self.own).flat_map(|(place, &number)| choose(place, number)));
         // No packet comes this far, but the kernel wants every jump to have a target.
         program.push(step(BPF_RET, 0));
-        let program = sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
-        Ok(setsockopt(&self.sockets[0], AttachReusePortCbpf, &program)?)
+        shared_port::steer(&self.sockets[0], &mut program)
     }
-}
-
-fn another(first: &UdpSocket) -> io::Result<UdpSocket> {
-    let address = first.local_addr()?;
-    SockRef::from(first).set_reuse_port(true)?;
-    let socket = listen::udp(address)?;
-    listen::enlarge_buffers(&socket);
-    socket.set_reuse_port(true)?;
-    socket.bind(&address.into())?;
-    Ok(socket.into())
 }
 
 /// One socket among those of its port.
@@ -155,33 +175,31 @@ impl Place {
 
 /// The connection ids that lead to one socket.
 pub(super) struct SocketIds {
-    pub(super) all: HashedConnectionIdGenerator,
+    pub(super) of_node: ConnectionIds,
     pub(super) place: Place,
 }
 
 impl ConnectionIdGenerator for SocketIds {
     fn generate_cid(&mut self) -> ConnectionId {
         loop {
-            let hashed = self.all.generate_cid();
-            if self.place.gets_handshake(&hashed) {
-                let random = rand::random::<[u8; RANDOM_BYTES]>();
-                return ConnectionId::new(&[&hashed[..], &random, &self.place.number.to_be_bytes()].concat());
+            let naming = self.of_node.generate();
+            if self.place.gets_handshake(&naming) {
+                return ConnectionId::new(&[&naming[..], &self.place.number.to_be_bytes()].concat());
             }
         }
     }
 
     /// The kernel steers a batch from one address by its first packet. A stray one must not reset another endpoint's connection.
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
-        let hashed = id.get(..HASHED_BYTES).filter(|_| self.place.answers_for(id)).ok_or(InvalidCid)?;
-        self.all.validate(&ConnectionId::new(hashed))
+        if self.of_node.is_own(id) && self.place.answers_for(id) { Ok(()) } else { Err(InvalidCid) }
     }
 
     fn cid_len(&self) -> usize {
-        NUMBER_AT + size_of::<u16>()
+        ID_BYTES
     }
 
     fn cid_lifetime(&self) -> Option<Duration> {
-        self.all.cid_lifetime()
+        None
     }
 }
 
@@ -189,11 +207,13 @@ impl ConnectionIdGenerator for SocketIds {
 mod tests {
     use std::collections::HashSet;
 
+    use starling_base::secret::ClusterSecret;
+
     use super::*;
 
     fn ids(number: u16) -> SocketIds {
         let place = Place { number, position: 1, count: 2, is_inherited: false, overlap: Overlap::default() };
-        SocketIds { all: HashedConnectionIdGenerator::from_key(7), place }
+        SocketIds { of_node: ConnectionIds::alone(&ClusterSecret::derive(b"node.key")), place }
     }
 
     #[test]

@@ -51,7 +51,7 @@ async fn pair(limits: Limits) -> Pair {
 async fn pair_with(change: impl FnOnce(Settings) -> Settings) -> Pair {
     let directory = TempDir::new().unwrap();
     let (pair, der) = tls::certificate(directory.path(), "a", &[NAME]);
-    let (front, _) = begin(Front::bind_queues(change(tls::settings(vec![pair])), SOCKETS).unwrap());
+    let (front, _) = begin(Front::bind_queues(change(tls::settings(vec![pair])), SOCKETS, None).unwrap());
     let mut roots = RootCertStore::empty();
     roots.add(der).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

@@ -243,6 +243,13 @@ impl Lists {
         problems
     }
 
+    /// The parts of a list. One that has not changed is the same `Arc`. This blocks while lists are being built.
+    #[doc(hidden)]
+    pub fn parts(&self, name: &str) -> Vec<Arc<list::Set>> {
+        let built = self.0.built.lock();
+        built.0.iter().filter(|((list, _), _)| list == name).map(|(_, (set, _))| Arc::clone(set)).collect()
+    }
+
     pub fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.0.settings.borrow())
     }

@@ -286,3 +286,29 @@ async fn another_leads(mesh: &Mesh, than: &str) {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_waits_for_the_connections_that_outlive_the_routes() {
+    let origin = origin(&Latch::new()).await;
+    let (lon, ams) = (Router::start(64512).await, Router::start(64500).await);
+    let mesh = builder(&[&lon], &ams, &origin, "").start().await;
+    settled(&mesh, "lon-1").await;
+    let node = mesh.node("lon-1");
+    let mut connection = node.connect().await;
+    connection.send(&Request::get("/a")).await.unwrap().expect_status(200);
+
+    let mut drain = Sidecar::start(&["drain", "--wait", "--admin", &node.admin_url()]);
+    routes(node, "that it is drained", |routes| routes["drain_node"]["state"] == "drained").await;
+    let short = until("only the connection is left", async || {
+        let output = ask(node, &["drain", "--wait", "--timeout", "1s"]).await;
+        if output.code == DONE { Ok(output) } else { Err(format!("{output:?}")) }
+    })
+    .await;
+    assert!(short.stderr.contains("waiting, the node has 1 client connection\n"), "{short:?}");
+    assert!(short.stderr.contains("still has 1 client connection, which a stop would break"), "{short:?}");
+    assert_eq!(drain.printed(), [""; 0], "it still waits");
+
+    drop(connection);
+    assert_eq!(drain.exited().await, DONE);
+    assert_eq!(drain.printed(), ["the node is drained"]);
+}

@@ -5,6 +5,7 @@
 mod bgp;
 mod dns;
 mod drain;
+mod flows;
 mod here;
 mod learning;
 mod nearest;

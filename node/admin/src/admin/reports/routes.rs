@@ -29,6 +29,45 @@ pub struct RoutesReport {
     pub rpki: Option<rpki::Report>,
 }
 
+/// The node's client connections, and the packets that it passes on or drops.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Flows")]
+pub struct FlowsReport {
+    /// The open connections of this process's clients. A drain waits for them.
+    pub own_connections: u64,
+    /// TCP connections of other nodes whose packets this node has lately passed on.
+    pub moved_connections: u64,
+    pub tcp: Passing,
+    pub quic: Passing,
+    /// The networks of `flows.drop_list` that the kernel drops.
+    pub banned_networks: u64,
+    /// The packets of those networks since the node's start.
+    pub banned_packets: u64,
+    /// What is missing for passing packets on, or for dropping them.
+    pub problem: Option<String>,
+}
+
+/// The packets of one protocol's moved connections, since the node's start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Passing {
+    pub state: PassingState,
+    /// The node has passed so many to other nodes.
+    pub passed: u64,
+    /// Other nodes have passed so many to this one.
+    pub received: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PassingState {
+    /// The node has no anycast prefixes or no mesh, or `flows.enabled` is false.
+    #[default]
+    Off,
+    On,
+    /// Moved connections break, because something is missing.
+    Failed,
+}
+
 /// The health, capacity and load of a PoP.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PopStatus {

@@ -66,6 +66,7 @@ impl FakeNode {
             alerts: Arc::new(Vec::new),
             telemetry: None,
             routes: Arc::new(|| None),
+            flows: Arc::new(|| None),
             adverts: Arc::new(|| None),
             analytics: None,
             clock: Clock::start(),

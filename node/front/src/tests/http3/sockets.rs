@@ -43,6 +43,21 @@ fn the_connection_id_picks_the_socket_whatever_the_sender() {
     assert_eq!(take_over(&port, 3).own, [0, 1, 8], "the sockets of a process that has ended are used again");
 }
 
+/// The ids of other nodes have any number.
+#[tokio::test]
+async fn no_packet_goes_to_the_socket_of_a_process_that_has_ended() {
+    let former = crate::h3::sockets::bind(([127, 0, 0, 1], 0).into(), 1).unwrap();
+    let mut port = take_over(&former, 1);
+    drop(former);
+    port.follow_former(&Default::default()).await;
+
+    let (packet, socket) = ([&[0x40][..], &[0; 14]].concat(), &port.sockets[1]);
+    socket.set_nonblocking(false).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    UdpSocket::bind("127.0.0.1:0").unwrap().send_to(&packet, socket.local_addr().unwrap()).unwrap();
+    assert_eq!(socket.recv(&mut [0; 16]).unwrap(), packet.len());
+}
+
 fn take_over(port: &Port, count: usize) -> Port {
     let address = port.sockets[0].local_addr().unwrap();
     let copies = port.sockets.iter().map(|socket| PassedSocket::copy(address, socket).unwrap());

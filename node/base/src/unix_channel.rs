@@ -21,10 +21,10 @@ use socket2::Socket;
 const MESSAGE_BYTES_MAX: usize = 128 << 10;
 
 /// A Unix socket of the type `SOCK_SEQPACKET`.
-pub(super) struct Channel(pub(super) Socket);
+pub struct Channel(pub Socket);
 
 impl Channel {
-    pub(super) fn send(&self, message: &impl Serialize, file: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    pub fn send(&self, message: &impl Serialize, file: Option<BorrowedFd<'_>>) -> io::Result<()> {
         let text = serde_json::to_vec(message)?;
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
@@ -35,10 +35,7 @@ impl Channel {
         Ok(())
     }
 
-    pub(super) fn receive<T: DeserializeOwned>(
-        &self,
-        limit: Option<Duration>,
-    ) -> io::Result<(T, Option<OwnedFd>)> {
+    pub fn receive<T: DeserializeOwned>(&self, limit: Option<Duration>) -> io::Result<(T, Option<OwnedFd>)> {
         self.0.set_read_timeout(limit)?;
         let mut text = vec![0; MESSAGE_BYTES_MAX];
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
