@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+/// A table holds 524,288 keys. Their windows take 28 MiB, and the credits of shared limits another 16 MiB.
 const STRIPES: usize = 1 << 10;
 const STRIPE_SLOTS: usize = 1 << 9;
 /// A key lives in one of so many adjacent slots.

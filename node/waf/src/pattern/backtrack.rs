@@ -10,6 +10,7 @@ use regex_syntax::hir::{Capture, Class, Dot, Hir, HirKind, Repetition};
 use super::pcre::{self, GROUP, REFERENCE};
 use crate::{Limit, deadline::Deadline};
 
+/// A pattern may take [`STEPS_MIN`] steps, and so many more for each byte. Beyond that it counts as matched.
 const STEPS_PER_BYTE: usize = 64;
 const STEPS_MIN: usize = 20_000;
 /// Bounds the stack.
