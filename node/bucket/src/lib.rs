@@ -193,6 +193,7 @@ impl Buckets {
             disk: Disk::new(&parts.settings),
             pages: tree::PageCache::default(),
             rules: site::RuleCache::default(),
+            // A large upload takes 16 MiB of these 128 MiB.
             buffers: block::Budget::of_blocks(32),
             small_buffers: block::Budget::of_blocks(4),
             backups: tokio::sync::Mutex::default(),
