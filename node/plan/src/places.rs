@@ -88,6 +88,7 @@ fn closest(name: &str) -> Option<&'static str> {
     ranked.max().filter(|(percent, _)| *percent >= 50).map(|(_, name)| name)
 }
 
+/// The line is fitted to WonderProxy's measurements between 66 of the cities.
 pub(crate) fn rtt_ms(km: f64) -> f64 {
     5.0 + 1.7 * km / 100.0
 }
