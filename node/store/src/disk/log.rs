@@ -133,7 +133,7 @@ impl Log {
             }
         }
         let may_be_direct = !is_read_soon && self.may_write_directly();
-        // No fill has reserved space for the padding.
+        // No fill has reserved space for the padding, which counts against the cap and the write budget.
         let layout = Layout::direct(file_bytes, &parts)
             .filter(|layout| may_be_direct && layout.end - size.file <= self.disk.gate.free())
             .unwrap_or_else(|| Layout::cached(file_bytes, &parts));

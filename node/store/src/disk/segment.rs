@@ -2,6 +2,10 @@
 //!
 //! The bytes of a cached page change in two ways. A write to the file moves its change time. A page that was evicted comes back
 //! from the device, which the kernel counts for the thread that caused it. Either voids all that was verified of the segment.
+//!
+//! Bytes that change while the change time stays are sent until the verification expires: through a writable
+//! mapping, late in a write that outlasts `QUIET_FOR`, or in faulty RAM. If a page inside a verified slice is
+//! evicted, the request's thread waits for the disk, unless that is known to be stalled.
 
 use std::{
     collections::HashSet,
