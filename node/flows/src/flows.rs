@@ -114,7 +114,9 @@ impl Flows {
     pub(crate) fn send(&self, to: Tag, address: SocketAddr, message: &Message) -> io::Result<()> {
         let outlet = self.0.outlet.get().ok_or(io::ErrorKind::NotConnected)?;
         for datagram in self.0.sealer.seal(to, message) {
-            outlet.socket.send_to(&datagram, address)?;
+            // The first attempt may only report an ICMP error for an earlier datagram.
+            let send = || outlet.socket.send_to(&datagram, address);
+            send().or_else(|_| send())?;
         }
         Ok(())
     }

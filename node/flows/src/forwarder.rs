@@ -5,7 +5,7 @@
 use std::{
     fs::File,
     io::{self, Read, Write},
-    net::{SocketAddr, UdpSocket},
+    net::SocketAddr,
     os::fd::AsFd,
     sync::Arc,
     time::{Duration, Instant},
@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Flows, Node, Parts,
+    Flows, Node, Parts, Port,
     message::{FLOWS_PER_QUESTION, Message, Pieces},
     own_connections::OwnConnections,
     packet::Flow,
@@ -29,11 +29,13 @@ use crate::{
 const BATCH_PACKETS: usize = 64;
 /// An unreachable node is pinged at this interval, so that its problem ends by itself.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
+/// So many ICMP errors are read between two pings. The kernel drops those that exceed the socket's buffer.
+const REFUSALS_MAX: usize = 1_024;
 const PACKET_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct Forwarder {
     flows: Flows,
-    receiver: UdpSocket,
+    port: Port,
     address: SocketAddr,
     quic_ports: Vec<OwnPort>,
     nodes: Box<dyn Fn() -> Vec<Node> + Send>,
@@ -49,7 +51,7 @@ impl Forwarder {
     pub fn new(flows: Flows, parts: Parts) -> io::Result<Self> {
         Ok(Self {
             flows,
-            receiver: parts.port.receiver,
+            port: parts.port,
             address: parts.address,
             quic_ports: parts.quic_listeners.into_iter().map(OwnPort::new).collect::<io::Result<_>>()?,
             nodes: parts.nodes,
@@ -87,7 +89,7 @@ impl Forwarder {
     }
 
     fn wait(&self, limit: Duration) {
-        let files = self.device.iter().map(AsFd::as_fd).chain([self.receiver.as_fd()]);
+        let files = self.device.iter().map(AsFd::as_fd).chain([self.port.receiver.as_fd()]);
         let mut files = Vec::from_iter(files.map(|file| PollFd::new(file, PollFlags::POLLIN)));
         // `poll` counts whole milliseconds, and would spin through the last one.
         let limit = PollTimeout::try_from(limit.as_millis() + 1).expect("it is below a second");
@@ -99,6 +101,12 @@ impl Forwarder {
     fn follow_mesh(&mut self, now: Instant) {
         self.peers = Arc::new(self.peers.renewed((self.nodes)(), now));
         self.flows.0.peers.store(Arc::clone(&self.peers));
+        for address in std::iter::from_fn(|| self.port.next_refusal()).take(REFUSALS_MAX) {
+            if let Some(peer) = self.peers.0.values().find(|peer| peer.address == address) {
+                peer.note_refusal();
+            }
+        }
+
         let is_retry = now >= self.next_retry;
         if is_retry {
             self.next_retry = now + RETRY_EVERY;
@@ -139,7 +147,7 @@ impl Forwarder {
 
     fn read_messages(&mut self, buffer: &mut [u8], now: Instant) {
         for _ in 0..BATCH_PACKETS {
-            let Ok(length) = self.receiver.recv(buffer) else { return };
+            let Ok(length) = self.port.receiver.recv(buffer) else { return };
             let Some((sender, message)) = self.flows.0.sealer.open(&mut buffer[..length]) else { continue };
             if let Some(peer) = self.peers.0.get(&sender) {
                 peer.note_message();

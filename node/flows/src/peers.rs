@@ -59,6 +59,8 @@ struct Pings {
     left: AtomicU8,
     unanswered: AtomicU8,
     is_unreachable: AtomicBool,
+    /// An ICMP error has come back since its last message.
+    is_refusing: AtomicBool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -81,9 +83,15 @@ impl Peers {
 }
 
 impl Peer {
-    /// Whether its connections have ended with it.
+    /// Whether its connections have ended with it. The mesh needs seconds to suspect a node of another PoP, but the machine of a
+    /// killed one refuses at once.
     pub fn is_gone(&self) -> bool {
-        !self.is_alive && self.pings.unanswered.load(Relaxed) >= PINGS_OF_SILENCE
+        let is_silent = self.pings.unanswered.load(Relaxed) >= PINGS_OF_SILENCE;
+        is_silent && (!self.is_alive || self.pings.is_refusing.load(Relaxed))
+    }
+
+    pub fn note_refusal(&self) {
+        self.pings.is_refusing.store(true, Relaxed);
     }
 
     /// Notes a packet for one of its connections, whose client needs to learn if it is gone.
@@ -94,6 +102,7 @@ impl Peer {
     pub fn note_message(&self) {
         self.pings.unanswered.store(0, Relaxed);
         self.pings.is_unreachable.store(false, Relaxed);
+        self.pings.is_refusing.store(false, Relaxed);
     }
 
     /// Whether it runs, and yet has answered nothing since it was last needed.
@@ -130,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_gone_only_while_it_is_silent_and_not_alive() {
+    fn a_node_is_gone_only_while_it_is_silent_and_not_alive_or_refuses() {
         let now = Instant::now();
         let alive = Peers::default().renewed(listed(true), now);
         let left = alive.renewed(listed(false), now);
@@ -142,6 +151,8 @@ mod tests {
             assert!(!left.is_gone() && left.take_ping());
         }
         assert!(left.is_gone() && !alive.is_gone());
+        alive.note_refusal();
+        assert!(alive.is_gone());
         left.note_message();
         assert!(!left.is_gone());
 

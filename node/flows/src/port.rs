@@ -8,7 +8,11 @@ use std::{
     net::{SocketAddr, UdpSocket},
 };
 
-use nix::libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, sock_filter};
+use nix::{
+    libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, MSG_ERRQUEUE, sock_filter},
+    sys::socket::{setsockopt, sockopt},
+};
+use socket2::SockRef;
 use starling_base::listen::{
     self, PassedSocket, inherited,
     shared_port::{self, step},
@@ -39,7 +43,20 @@ impl Port {
             step(BPF_RET, 0),
         ];
         shared_port::steer(&link, &mut program)?;
-        Ok(Self { address, receiver, sender: listen::quic(SocketAddr::new(address.ip(), 0))? })
+
+        let sender = listen::quic(SocketAddr::new(address.ip(), 0))?;
+        if address.is_ipv4() {
+            setsockopt(&sender, sockopt::Ipv4RecvErr, &true)?;
+        } else {
+            setsockopt(&sender, sockopt::Ipv6RecvErr, &true)?;
+        }
+        Ok(Self { address, receiver, sender })
+    }
+
+    /// The destination of the next sent datagram for which an ICMP error has come back: see `IP_RECVERR` in ip(7).
+    pub(crate) fn next_refusal(&self) -> Option<SocketAddr> {
+        let (_, address) = SockRef::from(&self.sender).recv_from_with_flags(&mut [], MSG_ERRQUEUE).ok()?;
+        address.as_socket()
     }
 
     /// The socket that a successor adopts, after that of the link.

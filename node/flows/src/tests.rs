@@ -2,11 +2,12 @@
 
 use std::{
     net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
-    os::unix::net::UnixDatagram,
+    os::{fd::AsFd, unix::net::UnixDatagram},
     sync::Arc,
     time::Duration,
 };
 
+use nix::poll::{PollFd, PollFlags, poll};
 use starling_base::{listen::PassedSocket, secret::ClusterSecret};
 use starling_proto::NodeId;
 use tokio_util::sync::CancellationToken;
@@ -91,4 +92,18 @@ fn the_link_still_gets_all_other_datagrams_of_its_port() {
         node.link.recv(&mut arrived).unwrap();
         assert_eq!(arrived, datagram);
     }
+}
+
+#[test]
+fn a_closed_port_is_reported_with_its_address() {
+    let link = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let port = Port::beside(PassedSocket::copy(link.local_addr().unwrap(), &link).unwrap()).unwrap();
+    // A connected socket keeps its port from other tests, and refuses the datagrams of strangers.
+    let closed = UdpSocket::bind("127.0.0.1:0").unwrap();
+    closed.connect(link.local_addr().unwrap()).unwrap();
+    assert_eq!(port.next_refusal(), None);
+
+    port.sender.send_to(b"x", closed.local_addr().unwrap()).unwrap();
+    poll(&mut [PollFd::new(port.sender.as_fd(), PollFlags::POLLERR)], 60_000_u16).unwrap();
+    assert_eq!(port.next_refusal(), closed.local_addr().ok());
 }
