@@ -481,6 +481,12 @@ const fn bit(name: &[u8]) -> u128 {
     1 << ((name.len() * 21 + *first as usize * 4 + *last as usize * 17) % 128)
 }
 
+/// Reads `Name: value` as a person writes it: both may have spaces around them, and the value may have UTF-8.
+pub fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
+    let (name, value) = text.split_once(':')?;
+    Some((name.trim().parse().ok()?, HeaderValue::from_bytes(value.trim().as_bytes()).ok()?))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -566,5 +572,14 @@ mod tests {
             assert!(FieldList::parse(text.as_bytes()).is_err(), "{text:?}");
         }
         assert!(!is_name(b"") && !is_name(b"A") && !is_name(&[b'a'; NAME_BYTES_MAX + 1]));
+    }
+
+    #[test]
+    fn a_written_header_may_have_spaces_colons_and_accents() {
+        let (name, value) = parse_header(" X-Place : Zürich: 8 ").expect("it is valid");
+        assert_eq!((name.as_str(), value.as_bytes()), ("x-place", "Zürich: 8".as_bytes()));
+        for wrong in ["x-place", ": a", "x place: a", "x-place: a\nb"] {
+            assert_eq!(parse_header(wrong), None, "{wrong:?}");
+        }
     }
 }

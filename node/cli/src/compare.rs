@@ -30,7 +30,10 @@ use futures_util::future::try_join_all;
 use http::{HeaderName, HeaderValue};
 use regex::Regex;
 use starling_base::output::{complain, print_line};
-use starling_proto::settings::units::{parse_bytes, parse_duration};
+use starling_proto::{
+    field_list,
+    settings::units::{parse_bytes, parse_duration},
+};
 use tokio::{
     sync::{Mutex, mpsc},
     time::{Instant, sleep, sleep_until},
@@ -214,8 +217,7 @@ fn parse_rate(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue)> {
-    let (name, value) = text.split_once(':').ok_or_else(|| anyhow!("a header is `Name: value`"))?;
-    let name: HeaderName = name.trim().parse()?;
+    let (name, value) = field_list::parse_header(text).ok_or_else(|| anyhow!("a header is `Name: value`"))?;
     ensure!(name != http::header::HOST, "the host comes from the log, or from --base");
-    Ok((name, HeaderValue::from_bytes(value.trim().as_bytes())?))
+    Ok((name, value))
 }

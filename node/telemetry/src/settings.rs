@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use starling_base::{text, tracer::Sampling};
-use starling_proto::settings::Section;
+use starling_proto::{field_list::parse_header, settings::Section};
 
 use super::{Endpoint, Filter, Format, alerts};
 
@@ -206,10 +206,7 @@ fn read_headers(file: PathBuf) -> Result<Vec<Header>, String> {
 }
 
 fn header(line: &str) -> Result<Header, String> {
-    let parsed = line.split_once(':').and_then(|(name, value)| {
-        name.trim().parse().ok().zip(HeaderValue::from_bytes(value.trim().as_bytes()).ok())
-    });
-    let (name, value) = parsed.ok_or("a header is written as `Name: value`")?;
+    let (name, value) = parse_header(line).ok_or("a header is written as `Name: value`")?;
     if [header::CONTENT_LENGTH, header::CONTENT_ENCODING, header::TRANSFER_ENCODING].contains(&name) {
         return Err(format!("the node sets `{name}` itself"));
     }

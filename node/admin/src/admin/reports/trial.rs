@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use http::{HeaderName, HeaderValue};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_edge::{Scheme, types};
+use starling_proto::field_list::parse_header;
 
 use crate::admin::{ApiError, target_url};
 
@@ -27,14 +27,7 @@ pub struct TrialRequest {
 impl TrialRequest {
     pub fn build(&self) -> Result<types::Request, ApiError> {
         let url = target_url(&self.url).map_err(|why| ApiError::field("url", why))?;
-        let field = |line: &String| {
-            let (name, value) = line.split_once(':')?;
-            Some((
-                name.trim().parse::<HeaderName>().ok()?,
-                HeaderValue::from_bytes(value.trim().as_bytes()).ok()?,
-            ))
-        };
-        let fields = self.headers.iter().map(field).collect::<Option<_>>();
+        let fields = self.headers.iter().map(|line| parse_header(line)).collect::<Option<_>>();
         let fields = fields.ok_or_else(|| ApiError::field("headers", "a header is `Name: value`"))?;
         let method = self
             .method
