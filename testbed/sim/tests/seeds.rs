@@ -2,6 +2,8 @@
 
 use std::{ffi::OsStr, process::Command};
 
+use starling_testbed::cluster::built_binary;
+
 /// Returns whether it passed, and its output.
 fn run(program: impl AsRef<OsStr>, arguments: &str) -> (bool, String) {
     let output = Command::new(program).args(arguments.split(' ')).output().expect("it starts");
@@ -11,9 +13,7 @@ fn run(program: impl AsRef<OsStr>, arguments: &str) -> (bool, String) {
 
 /// This build has the assertions of openraft and of our own code.
 fn simulate(arguments: &str) -> (bool, String) {
-    let test = std::env::current_exe().expect("it has a path");
-    let profile = test.ancestors().nth(5).expect("tests are built into target/PROFILE/build/CRATE/HASH/out");
-    run(profile.join("starling-sim"), arguments)
+    run(built_binary("starling-sim").expect("it is built with its tests"), arguments)
 }
 
 #[test]

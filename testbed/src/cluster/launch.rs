@@ -94,16 +94,20 @@ pub fn origin<'a>(testbed: &'a Path, state: &'a State) -> anyhow::Result<Launch<
 
 /// The binary `starling-testbed`: this one, or the one beside the test that runs.
 pub fn testbed_binary() -> anyhow::Result<PathBuf> {
-    const NAME: &str = "starling-testbed";
+    built_binary("starling-testbed")
+}
+
+/// The binary with this name in the profile's folder of the running program or test.
+pub fn built_binary(name: &str) -> anyhow::Result<PathBuf> {
     let own = std::env::current_exe().context("cannot tell which binary this is")?;
     // The kernel adds this suffix if the binary was replaced while it runs.
     let own = PathBuf::from(own.to_string_lossy().trim_end_matches(" (deleted)"));
     // A test is built into target/PROFILE/build/CRATE/HASH/out.
-    let beside = own.ancestors().skip(1).take(5).map(|dir| dir.join(NAME)).find(|path| path.is_file());
-    if own.file_name().is_some_and(|name| name == NAME) {
+    let beside = own.ancestors().skip(1).take(5).map(|dir| dir.join(name)).find(|path| path.is_file());
+    if own.file_name().is_some_and(|own| own == name) {
         return Ok(own);
     }
-    beside.with_context(|| format!("there is no {NAME} beside {}: build it", own.display()))
+    beside.with_context(|| format!("there is no {name} beside {}: build it", own.display()))
 }
 
 /// The binary `starling`: the one that is named, or that beside `starling-testbed`.

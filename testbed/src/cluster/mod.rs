@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::process::Launch;
 pub use self::{
     admin::Admin,
-    launch::{node_binary, testbed_binary},
+    launch::{built_binary, node_binary, testbed_binary},
     mesh::{Admission, admin_token_config, create_cluster_key, free_port, start_mesh},
     process::{ProcessState, without_settings},
     seen::{Group, NodeView, Peer, Peers, Ring, RingNode, Status, Traffic},

@@ -5,6 +5,7 @@ use std::{
     process::Stdio,
 };
 
+use starling_testbed::cluster::built_binary;
 use tokio::{process::Command, time::timeout};
 
 use crate::TEST_TIMEOUT;
@@ -18,11 +19,7 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("STARLING_BINARY") {
         return path.into();
     }
-    let test = std::env::current_exe().expect("a running test has a path");
-    let profile = test.ancestors().nth(5).expect("tests are built into target/PROFILE/build/CRATE/HASH/out");
-    let path = profile.join("starling");
-    assert!(path.exists(), "{} is not there; build it first: cargo build -p starling", path.display());
-    path
+    built_binary("starling").expect("`cargo build -p starling` has built the node")
 }
 
 #[derive(Debug)]
