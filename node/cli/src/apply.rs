@@ -12,7 +12,10 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 use starling_app::config;
-use starling_base::{output::causes, output::complain, text};
+use starling_base::{
+    output::{causes, complain},
+    text,
+};
 
 use self::redirects::RedirectList;
 use super::{

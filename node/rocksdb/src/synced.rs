@@ -118,12 +118,10 @@ fn masked_crc32c(kind: u8, record: &[u8]) -> u32 {
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-fn copies_of(number: u64) -> [u8; 2 * COPY_BYTES] {
+fn copies_of(number: u64) -> Vec<u8> {
     let number = number.to_le_bytes();
     let sum = xxh3_64(&number).to_le_bytes();
-    let mut bytes = [0; 2 * COPY_BYTES];
-    bytes.copy_from_slice([number, sum, number, sum].as_flattened());
-    bytes
+    [number, sum, number, sum].concat()
 }
 
 /// The highest number with an intact copy, or 0 for a file that was never written.

@@ -126,6 +126,11 @@ impl View {
         self.members.iter().filter(|(id, member)| **id == self.me || member.is_expected())
     }
 
+    /// Whether another node is reachable and alive.
+    pub fn has_live_peer(&self) -> bool {
+        self.reachable().any(|(_, member)| member.status == Status::Alive)
+    }
+
     /// The members with this name or id.
     pub fn named<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Member)> {
         self.members

@@ -8,7 +8,7 @@ use starling_base::{
     tasks::{Tasks, spawn_blocking},
     tokens::IssuedTokens,
 };
-use starling_proto::{members::Status, purge::kinds::SETTING};
+use starling_proto::purge::kinds::SETTING;
 use starling_state::invites::Invites;
 
 use super::{core::Core, tokens::lone_secret};
@@ -46,8 +46,7 @@ pub(super) fn catch_up_briefly(core: &Core, config: &Config) -> impl Future<Outp
             };
             tokio::time::timeout(limit, is_current).await.is_ok() && trust.is_caught_up()
         };
-        let has_met_peer = || view.borrow().reachable().any(|(_, member)| member.status == Status::Alive);
-        if !is_current_within(limit).await && has_met_peer() {
+        if !is_current_within(limit).await && view.borrow().has_live_peer() {
             is_current_within(FAR_PEER_WAIT.saturating_sub(limit)).await;
         }
     }

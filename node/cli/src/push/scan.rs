@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use starling_base::{output::causes, output::complain};
+use starling_base::output::{causes, complain};
 use starling_bucket::{
     BLOCK_BYTES, BlockId, BucketError, ManifestFile, RELEASE_FILES_MAX, RULE_FILES, check_file_length,
     check_key, check_rules,

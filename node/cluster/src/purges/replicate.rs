@@ -29,7 +29,7 @@ use starling_base::{
 use starling_link::Caller;
 use starling_proto::{
     NodeId,
-    members::{PopMembers, Status, View},
+    members::{PopMembers, View},
     purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
     ring::ShieldRings,
     roster::Roster,
@@ -366,7 +366,7 @@ impl Replicator {
             self.0.was_caught_up.store(true, Relaxed);
             return true;
         }
-        let is_alone = view.borrow().reachable().all(|(_, member)| member.status != Status::Alive);
+        let is_alone = !view.borrow().has_live_peer();
         // A node that has lost its disk knows no other.
         if is_alone && self.has_sought_peers() && roster.borrow().nodes.keys().any(|id| *id != self.0.me) {
             self.0.was_caught_up.store(true, Relaxed);
