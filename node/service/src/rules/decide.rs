@@ -408,9 +408,11 @@ impl Decision {
     fn awaits_identity(&mut self, service: &Service, cx: &Context<'_>, request: &RoutedRequest) -> bool {
         let rules = &service.rules;
         let is_open = |check: &Check| !check.is_passed && check.identifies();
-        // After the first proof, a rule may still refuse for want of a second.
-        let may_lack_identity =
-            self.answer.is_some() || self.learned.as_ref().is_none_or(|learned| !learned.is_restarted);
+        let is_first_routing = self.learned.as_ref().is_none_or(|learned| !learned.is_restarted);
+        // After the first proof, a rule may still refuse for want of a second, or skip all guards. A `last` behind a guard is
+        // different: it lets that guard's result decide whether the later ones apply.
+        let has_reached_guard = self.checks.iter().any(Check::identifies);
+        let may_lack_identity = is_first_routing || self.answer.is_some() || !has_reached_guard;
         if rules.reads_identity && may_lack_identity && !self.checks.iter().any(is_open) {
             // A rule that lacked the identity may have ended the pass before the rule that supplies it.
             let mut blind = Self { has_pass: self.has_pass, ..Self::default() };

@@ -76,25 +76,52 @@ async fn keys_come_and_go_with_their_issuers_document_and_stay_while_it_fails() 
     assert_eq!([status(&node, &first).await, status(&node, &second).await], [401, 200]);
 }
 
+const SECRET: &str = "a secret of thirty-two letters!!";
+const NO_ADMIN: &str = r#"'not has_value(http.request.jwt.claims["role"], "admin")'"#;
+
+/// A rule that demands a token in this header.
+fn guard(header: &str) -> String {
+    format!("{{ jwt = {{ issuer = 'id', audience = 'api', secret = '{SECRET}', header = '{header}' }} }}")
+}
+
+fn token_of_role(role: &str) -> String {
+    let claims = json!({ "iss": "id", "aud": "api", "exp": 9_999_999_999_u64, "role": role });
+    let parts = [json!({ "alg": "HS256" }), claims];
+    let signed = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), signed.as_bytes());
+    format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
+}
+
+/// The statuses for a device of this role with an administrator's token, a guest's and a forged one.
+async fn statuses_of_users(rules: &[String], device: &str) -> Vec<u16> {
+    let (_origin, node) = site_with(&format!("rules = [{}]", rules.join(", ")), echo).await;
+    let device = token_of_role(device);
+    let mut statuses = Vec::new();
+    for user in [token_of_role("admin"), token_of_role("guest"), "forged".to_owned()] {
+        statuses.push(get_with(&node, "/", &[("x-device", &device), ("x-user", &user)]).await.status);
+    }
+    statuses
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_refusal_before_two_guards_reads_the_claims_of_both() {
-    const SECRET: &str = "a secret of thirty-two letters!!";
-    let guard = |header| {
-        format!("{{ jwt = {{ issuer = 'id', audience = 'api', secret = '{SECRET}', header = '{header}' }} }}")
-    };
-    let refusal = r#"{ when = 'not has_value(http.request.jwt.claims["role"], "admin")', respond = 403 }"#;
-    let rules = format!("rules = [{refusal}, {}, {}]", guard("x-device"), guard("x-user"));
-    let (_origin, node) = site_with(&rules, echo).await;
-    let token = |role: &str| {
-        let claims = json!({ "iss": "id", "aud": "api", "exp": 9_999_999_999_u64, "role": role });
-        let parts = [json!({ "alg": "HS256" }), claims];
-        let signed = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), signed.as_bytes());
-        format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
-    };
+    let rules = [format!("{{ when = {NO_ADMIN}, respond = 403 }}"), guard("x-device"), guard("x-user")];
+    assert_eq!(statuses_of_users(&rules, "laptop").await, [200, 403, 401]);
+}
 
-    let device = token("laptop");
-    for (user, status) in [(token("admin"), 200), (token("guest"), 403), ("forged".to_owned(), 401)] {
-        assert_eq!(get_with(&node, "/", &[("x-device", &device), ("x-user", &user)]).await.status, status);
+#[tokio::test(start_paused = true)]
+async fn an_exception_before_two_guards_reads_the_claims_of_both() {
+    for action in ["last", "skip_protection"] {
+        let exception = format!("{{ when = {NO_ADMIN}, {action} = true }}");
+        let rules = [exception, guard("x-device"), guard("x-user"), "{ respond = 403 }".to_owned()];
+        assert_eq!(statuses_of_users(&rules, "laptop").await, [403, 200, 401], "{action}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_last_between_two_guards_lets_the_claims_of_the_first_skip_the_second() {
+    let last = r#"{ when = 'has_value(http.request.jwt.claims["role"], "kiosk")', last = true }"#;
+    let rules = [guard("x-device"), last.to_owned(), guard("x-user")];
+    assert_eq!(statuses_of_users(&rules, "kiosk").await, [200, 200, 200]);
+    assert_eq!(statuses_of_users(&rules, "laptop").await, [200, 200, 401]);
 }
