@@ -121,9 +121,14 @@ impl CacheResult {
         self.upper.as_deref().is_some_and(|members| members.contains("; hit"))
     }
 
-    /// The outcome for which a hit at the owner or a shield is a hit.
+    /// The outcome of the mesh as a whole. A hit at the owner or a shield is a hit, whether this node has stored the response,
+    /// has revalidated its own copy with it, or may not store it.
     pub fn outcome_in_mesh(&self) -> Outcome {
-        if self.outcome == Outcome::Miss && self.is_upstream_hit() { Outcome::Hit } else { self.outcome }
+        let is_forwarded = matches!(
+            self.outcome,
+            Outcome::Revalidated | Outcome::Miss | Outcome::Uncacheable | Outcome::Pass
+        );
+        if is_forwarded && self.is_upstream_hit() { Outcome::Hit } else { self.outcome }
     }
 
     /// Why the source was asked. The node that asked it knows best, since the others may simply keep no copy.

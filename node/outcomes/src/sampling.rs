@@ -85,7 +85,7 @@ impl Sampler {
     ) {
         self.requests.offer(service, url);
         if !matches!(result.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered) {
-            if result.is_upstream_hit() {
+            if result.outcome_in_mesh() == Outcome::Hit {
                 counters.count_upstream_hit();
             } else {
                 self.misses.offer(service, url);

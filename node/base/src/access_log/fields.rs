@@ -72,6 +72,6 @@ fields! { request, response, end;
     "function" function: Text, on_request(None::<&str>) => function.or_absent();
     /// What that function printed, and its errors. The field is omitted if it is empty.
     "console" console: Text, on_request(None::<&str>) => console.or_absent();
-    /// `hit` if `cache` says `miss` and another node had the response. The field is omitted otherwise.
+    /// `hit` if this node forwarded the request, and the owner or a shield had a hit. The field is omitted otherwise.
     "mesh_cache" mesh_cache: Option<&'static str>, on_request(None) => mesh_cache.map_or(Absent, Word);
 }

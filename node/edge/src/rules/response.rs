@@ -191,13 +191,10 @@ impl ResponseRules<'_> {
         read: impl FnOnce(&Facts<'_>) -> T,
     ) -> T {
         let paths = Paths::of(target);
-        // A peer may have a response that this node must not store for a request with credentials.
-        let result = &delivery.result;
-        let is_peers_hit = result.outcome == Outcome::Uncacheable && result.is_upstream_hit();
         read(&Facts {
             has_pass,
             response: Some((delivery.status.as_u16(), &delivery.fields)),
-            cache_status: if is_peers_hit { Outcome::Hit } else { result.outcome_in_mesh() }.as_str(),
+            cache_status: delivery.result.outcome_in_mesh().as_str(),
             ..paths.facts(self.request, &Scene::new(self.service, self.protection, None))
         })
     }

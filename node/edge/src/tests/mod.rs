@@ -18,6 +18,7 @@ mod personal;
 mod prefetch;
 mod purges;
 mod reload;
+mod results;
 mod services;
 mod shards;
 mod shields;

@@ -4,7 +4,7 @@ mod actions;
 mod client;
 mod conditional;
 mod credentials;
-mod definition;
+pub mod definition;
 mod encoding;
 mod errors;
 mod guards;
