@@ -19,7 +19,7 @@ use std::{
 pub use self::{lag::Lagging, public::Public};
 use crate::{
     NodeId, NodeMap,
-    members::{Addresses, Member, MemberMap, Profile, Status},
+    members::{Addresses, Member, MemberMap, Profile, Status, View},
     purge::{Catalog, Region, kinds},
     ticket::{Claim, Ticket},
 };
@@ -178,6 +178,14 @@ impl Roster {
 
     pub fn voters_of(&self, region: &Region) -> &[NodeId] {
         self.voters.get(region).map_or(&[], Vec::as_slice)
+    }
+
+    /// The other members that are not known to have this level of rules. A member that has no record yet is among them.
+    pub fn members_below(&self, level: u8, view: &View) -> Vec<NodeId> {
+        let lacks_level = |id: &NodeId| self.nodes.get(id).is_none_or(|node| node.rules_level < level);
+        let others = view.expected().filter(|(id, _)| **id != view.me);
+        let members = others.filter(|(id, member)| member.status.is_in_ring() || !self.removed.contains(*id));
+        members.map(|(id, _)| *id).filter(lacks_level).collect()
     }
 
     /// The absent members that are no longer expected: those that were removed, whose region is retired, or whose name a live

@@ -24,7 +24,7 @@ use starling_cache::{
     Cache, CacheParts, MeshParts,
     writes::{PassOn, PassedWrite, Write},
 };
-use starling_cluster::purges::Purges;
+use starling_cluster::purges::{Purges, UrlHasSecret};
 use starling_firewall::Firewall;
 use starling_link as link;
 use starling_outcomes::{
@@ -78,15 +78,22 @@ pub struct EdgeParts {
     pub buckets: Option<Buckets>,
 }
 
-/// Finds what the logs of an object's service mask. The reference is weak because the pipeline owns the store.
-fn finder_of_secrets(pipeline: Weak<Pipeline>) -> HasSecret {
-    Box::new(move |object| {
+/// Finds what the logs of a service mask. The reference is weak because the pipeline owns the store and the purges.
+fn finder_of_secret_urls(pipeline: Weak<Pipeline>) -> UrlHasSecret {
+    Box::new(move |service, url| {
         let services = pipeline.upgrade().map(|pipeline| pipeline.node.services.load_full());
-        let settings = services.as_ref().and_then(|services| services.settings_of(&object.service));
+        let settings = services.as_ref().and_then(|services| services.settings_of(service));
         let secrets = settings.map(|settings| settings.secret_parameters()).unwrap_or_default();
+        secrets.mask(url.as_bytes()).is_some()
+    })
+}
+
+fn finder_of_secret_objects(pipeline: Weak<Pipeline>) -> HasSecret {
+    let has_secret = finder_of_secret_urls(pipeline);
+    Box::new(move |object| {
         // A rule can put a bare query into a part of the key, and each part begins after a colon.
         let parts = object.key_text.replace(':', "?");
-        [&*object.url, &parts].iter().any(|text| secrets.mask(text.as_bytes()).is_some())
+        has_secret(&object.service, &object.url) || has_secret(&object.service, &parts)
     })
 }
 
@@ -136,8 +143,14 @@ impl Edge {
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
             is_leaving: AtomicBool::new(false),
         });
-        pipeline.node.cache.store.seal_records_if(finder_of_secrets(Arc::downgrade(&pipeline)));
+        pipeline.node.cache.store.seal_records_if(finder_of_secret_objects(Arc::downgrade(&pipeline)));
         Self(pipeline)
+    }
+
+    /// Finds the URLs that have a parameter which their service masks.
+    #[doc(hidden)]
+    pub fn finder_of_secret_urls(&self) -> UrlHasSecret {
+        finder_of_secret_urls(Arc::downgrade(&self.0))
     }
 
     pub fn firewall(&self) -> &Firewall {

@@ -18,7 +18,7 @@ use starling_proto::{
         reuse::{self, Decision, Reuse},
         storing::LifetimeSource,
     },
-    purge::{Purged, Selector, Subject, Versions},
+    purge::{HiddenUrl, Purged, Selector, Subject, Versions},
 };
 use starling_rules::mask::{MASK, Secrets};
 use starling_service::{
@@ -282,6 +282,10 @@ async fn describe_purge(store: &Store, subject: Subject<'_>, stamp: &Versions) -
 pub fn describe_selector(selector: &Selector) -> String {
     /// A longer value in a query may be a signature or a token.
     const PARAMETER_BYTES_MAX: usize = 15;
+    if let Some(hidden) = HiddenUrl::of(selector) {
+        return format!("url {}?...", hidden.path);
+    }
+
     let shorten = |parameter: &str| match parameter.split_once('=').unwrap_or(("", parameter)) {
         (_, value) if value.len() <= PARAMETER_BYTES_MAX && value.as_bytes() != MASK => parameter.to_owned(),
         (name, _) => format!("{name}=..."),

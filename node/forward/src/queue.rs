@@ -277,6 +277,11 @@ impl Queue {
 }
 
 impl Job {
+    /// What follows the paths of its items, which may be secret.
+    pub fn parameters(&self) -> String {
+        self.items.iter().filter_map(|(text, _)| text.get(text.find(['?', ';'])?..)).collect()
+    }
+
     fn sources(&self) -> impl Iterator<Item = &Arc<Source>> {
         self.items.iter().flat_map(|(_, sources)| sources)
     }

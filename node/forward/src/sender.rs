@@ -184,7 +184,8 @@ impl Sender {
                     matches!(&entry.change, Change::Record(record, _) if record.kind == Record::BUCKET);
                 let selectors = if is_release { &[Selector::Service] } else { &purge.selectors[..] };
                 count += selectors.len();
-                batch.purges.push((source, purge.mode, Some(selectors.to_vec())));
+                let revealed = selectors.iter().map(|selector| self.parts.purges.reveal(selector));
+                batch.purges.push((source, purge.mode, Some(revealed.collect())));
             }
         }
         Ok(batch)
@@ -196,8 +197,8 @@ impl Sender {
         // Retries that become due meanwhile wait for the next round, so that they cannot keep new purges unread.
         let began = Instant::now();
         while let Some(job) = queue.take(began) {
-            let (outcome, was_down) =
-                (self.attempt(&queue.call(&job), job.failures.max(outages)).await, queue.is_down());
+            let outcome = self.attempt(&queue.call(&job), &job.parameters(), job.failures.max(outages)).await;
+            let was_down = queue.is_down();
             if matches!(outcome.verdict, Verdict::Refused | Verdict::Denied) && job.failures == 1 {
                 tracing::warn!(cdn, error = outcome.why, "another CDN refuses a purge, which is retried");
             }
@@ -225,7 +226,8 @@ impl Sender {
         Ok(())
     }
 
-    async fn attempt(&self, call: &Call, failures: u32) -> Outcome {
+    /// `parameters` are those of the call's URLs. An error may repeat them, and is kept in records and logs.
+    async fn attempt(&self, call: &Call, parameters: &str, failures: u32) -> Outcome {
         let target = &*self.target;
         let base = target.url.as_ref().map(Uri::to_string).unwrap_or_default();
         let url = format!("{}{}", base.trim_end_matches('/'), call.path).parse::<Uri>();
@@ -245,11 +247,17 @@ impl Sender {
             Verdict::Invalid => self.requests.rejected.increment(),
             Verdict::Refused | Verdict::Denied | Verdict::Down => self.requests.retried.increment(),
         }
+        let message = match response.status() {
+            Some(status) if verdict != Verdict::Accepted => {
+                endpoint.describe(status, response.body(), parameters)
+            }
+            _ => response.to_string(),
+        };
         let secrets = [&target.token, &target.access_token].map(Secret::text);
         let why = secrets
             .iter()
             .filter(|secret| !secret.is_empty())
-            .fold(response.to_string(), |text, secret| text.replace(secret, "*"));
+            .fold(message, |text, secret| text.replace(secret, "*"));
         Outcome {
             verdict,
             why: printable(&why[..why.floor_char_boundary(300)]),

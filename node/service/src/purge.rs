@@ -31,6 +31,20 @@ pub fn add_written(selectors: &mut Vec<Selector>, authority: &str, target: &str,
 }
 
 impl Service {
+    /// The selectors of a purge for the audit log, without the values of the parameters that this service masks.
+    pub fn masked_selectors(&self, selectors: &[Selector]) -> Vec<Selector> {
+        let masked = |url: &str| match self.settings.secret_parameters().mask(url.as_bytes()) {
+            Some(masked) => String::from_utf8_lossy(&masked).into_owned(),
+            None => url.to_owned(),
+        };
+        let masked_selector = |selector: &Selector| match selector {
+            Selector::Url(url) => Selector::Url(masked(url)),
+            Selector::Prefix(prefix) => Selector::Prefix(masked(prefix)),
+            other => other.clone(),
+        };
+        selectors.iter().map(masked_selector).collect()
+    }
+
     /// Adds the URLs under which these are stored once rules have dropped parameters of them. The URL of an image's variant
     /// stands for the original, and so does one with a token in its path.
     pub fn complete_purge(&self, selectors: &mut Vec<Selector>) {

@@ -102,27 +102,38 @@ impl Endpoint {
         if head.status.is_success() {
             return Ok(body);
         }
-        let excerpt = excerpt(&body, self.url.path_and_query().map_or("", |target| target.as_str()));
         let seconds =
             head.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
         Err(PostError {
+            message: self.describe(head.status, &body, ""),
             status: Some(head.status),
             retry_after: Duration::from_secs(seconds.unwrap_or(0)).min(RETRY_AFTER_MAX),
             body,
-            ..failed(format!("answers {} {excerpt:?}", head.status))
         })
     }
 
     /// The error for a 2xx with this body, if the receiver had to confirm the request there.
     pub fn unacknowledged(&self, body: Bytes) -> PostError {
-        let message = format!("{self:?} answers without an acknowledgement: {:?}", excerpt(&body, ""));
+        let message = self.describe(StatusCode::OK, &body, "");
         PostError { message, status: Some(StatusCode::OK), body, retry_after: Duration::ZERO }
+    }
+
+    /// A response that is no acknowledgement, in words. It leaves out the longer words of `secrets` and of the receiver's target.
+    #[doc(hidden)]
+    pub fn describe(&self, status: StatusCode, body: &[u8], secrets: &str) -> String {
+        let target = self.url.path_and_query().map_or("", |target| target.as_str());
+        let excerpt = excerpt(body, &format!("{target} {secrets}"));
+        if status.is_success() {
+            format!("{self:?} answers without an acknowledgement: {excerpt:?}")
+        } else {
+            format!("{self:?} answers {status} {excerpt:?}")
+        }
     }
 }
 
-/// The start of an error page, without the longer words of the target. Many pages repeat it, escaped in their own way.
-fn excerpt(body: &[u8], target: &str) -> String {
-    let words = target.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| word.len() >= 4);
+/// The start of an error page, without the longer words of `secrets`. Many pages repeat a request, escaped in their own way.
+fn excerpt(body: &[u8], secrets: &str) -> String {
+    let words = secrets.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| word.len() >= 4);
     let text = words.fold(String::from_utf8_lossy(body).into_owned(), |text, word| text.replace(word, "*"));
     text.trim().chars().take(200).collect()
 }

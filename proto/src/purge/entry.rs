@@ -115,7 +115,13 @@ impl Entry {
     /// Whether visitors' unsafe requests caused the entry, and no operator.
     #[doc(hidden)]
     pub fn is_of_writes(&self) -> bool {
-        self.key >> 64 == KEYS_OF_WRITES
+        Self::is_key_of_writes(self.key)
+    }
+
+    /// Whether a key comes from [`Self::key_of_writes`].
+    #[doc(hidden)]
+    pub fn is_key_of_writes(key: u128) -> bool {
+        key >> 64 == KEYS_OF_WRITES
     }
 
     pub fn id(&self) -> EntryId {
@@ -140,7 +146,8 @@ impl Purge {
     /// Selectors in one purge; nodes take no entry with more.
     pub const SELECTORS_MAX: usize = 4_096;
 
-    fn text_bytes(&self) -> usize {
+    /// The length of the texts in it, in bytes.
+    pub fn text_bytes(&self) -> usize {
         self.service.len() + self.selectors.iter().map(Selector::text_bytes).sum::<usize>()
     }
 }
@@ -217,7 +224,7 @@ pub enum Mode {
 /// What a purge names, within one service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Selector {
-    /// All variants of one URL: `host/path?query`, as normalised for the cache key.
+    /// All variants of one URL: `host/path?query`, as normalised for the cache key. In a log it may be a [`super::HiddenUrl`].
     Url(String),
     /// Objects that the origin tagged with this.
     Tag(String),

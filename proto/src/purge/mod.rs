@@ -7,6 +7,7 @@
 
 mod catalog;
 mod entry;
+mod hidden;
 pub mod kinds;
 mod record;
 mod replica;
@@ -15,6 +16,7 @@ mod versions;
 
 pub use catalog::{Base, Catalog, CatalogPart, Conflict, Hlc, ServiceChange, Shield, Shields, Usage, Writer};
 pub use entry::{Batch, Change, Entry, EntryId, EntryIdError, Mode, Purge, Selector};
+pub use hidden::HiddenUrl;
 pub use record::Record;
 pub use replica::{Input, Output, Replica, ReplicaSettings};
 pub use table::{ApplyError, Orphans, PurgeTable, Purged, Subject};

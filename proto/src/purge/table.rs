@@ -1,6 +1,6 @@
 //! The purge table: for each selector, the last purge that named it.
 //!
-//! [`PurgeTable::check`] runs on an object's first hit after each purge, and allocates nothing.
+//! [`PurgeTable::check`] runs on an object's first hit after each purge. It rarely allocates.
 //!
 //! Invariants:
 //! - Entries of a region are applied in order, once; a gap or another epoch is an [`ApplyError`].
@@ -17,7 +17,7 @@ use std::{borrow::Cow, collections::HashMap};
 
 pub use self::orphans::Orphans;
 use self::{fingerprints::ROW_BYTES, service::ServiceTable};
-use super::{Entry, Mode, Purge, Region, Selector, Version, Versions};
+use super::{Entry, HiddenUrl, Mode, Purge, Region, Selector, Version, Versions};
 use crate::{Authority, UnixMs, cache::key::encode};
 
 /// The text of the latest selectors may always take the table's memory divided by this. Fingerprints get the rest.
@@ -313,6 +313,7 @@ impl PurgeTable {
 /// Converts a first-release URL selector, which uses browser spelling, to the current key form.
 fn encoded(selector: &Selector) -> Option<Selector> {
     match selector {
+        _ if HiddenUrl::of(selector).is_some() => None,
         Selector::Url(url) => owned(encode(url)).map(Selector::Url),
         Selector::Prefix(prefix) => owned(encode(prefix)).map(Selector::Prefix),
         _ => None,

@@ -5,7 +5,9 @@ use std::{fs, path::Path};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::prelude::*;
 use serde_json::json;
-use starling_tests::{Mesh, Node, Reply, Request, TestCa, TestOrigin, free_port, require, until};
+use starling_tests::{
+    Mesh, Node, Reply, Request, Response, TestCa, TestOrigin, free_port, require, send, until,
+};
 
 use crate::analytics::browser::{Browser, run_script};
 
@@ -112,25 +114,103 @@ fn files_with(dir: &Path, text: &str) -> Vec<String> {
     found
 }
 
+const CANARY: &str = "c4n4ry";
+
+async fn visit(node: &Node, method: &str, target: &str) -> Response {
+    node.send(Request::new(method, target).host("api.test").body("")).await
+}
+
+/// Requests a target until this node has it from a cache.
+async fn fill(node: &Node, target: &str) {
+    until(&format!("{target} is cached"), async || {
+        let status = visit(node, "GET", target).await.joined("cache-status");
+        if status.contains("; hit") { Ok(()) } else { Err(status) }
+    })
+    .await;
+}
+
+/// Waits until the purge log has a purge of a URL with this path.
+async fn logged(node: &Node, path: &str) {
+    until(&format!("a purge of {path} is logged"), async || {
+        let purges = node.admin_get("/v1/mesh/purges").await.text();
+        if purges.contains(&format!("url api.test{path}?")) { Ok(()) } else { Err(purges) }
+    })
+    .await;
+}
+
+/// Ends cached URLs with this query in each way that reaches the purge log. `name` makes their paths unique.
+async fn purge_in_each_way(node: &Node, name: &str, query: &str, origin: &TestOrigin, cdn: &TestOrigin) {
+    for way in ["write", "api", "method"] {
+        let path = format!("/public/{way}/{name}");
+        let target = format!("{path}?{query}");
+        let neighbour = format!("{target}2");
+        fill(node, &target).await;
+        fill(node, &neighbour).await;
+        match way {
+            "write" => _ = visit(node, "PUT", &target).await.expect_status(200),
+            "method" => _ = visit(node, "PURGE", &target).await.expect_status(200),
+            _ => {
+                let receipt = node.purge(json!({ "urls": [format!("http://api.test{target}")] })).await;
+                assert!(!receipt.to_string().contains(CANARY), "{receipt}");
+            }
+        }
+        logged(node, &path).await;
+
+        for (target, is_purged) in [(&target, true), (&neighbour, false)] {
+            let before = origin.total();
+            visit(node, "GET", target).await.expect_status(200);
+            assert_eq!(origin.total() > before, is_purged, "{target}");
+        }
+        if way != "write" {
+            until("the other CDN has the whole URL", async || {
+                let sent = bodies(cdn);
+                if sent.contains(&format!("\"https://api.test{target}\"")) { Ok(()) } else { Err(sent) }
+            })
+            .await;
+        }
+    }
+
+    let path = format!("/withdrawn/{name}");
+    visit(node, "GET", &format!("{path}?{query}")).await.expect_status(200);
+    visit(node, "GET", &format!("{path}?{query}")).await.expect_status(403);
+    logged(node, &path).await;
+}
+
+fn bodies(receiver: &TestOrigin) -> String {
+    receiver.requests().iter().map(|request| String::from_utf8_lossy(&request.body).into_owned()).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_in_a_query_reaches_the_origin_and_no_log_answer_or_shipped_line() {
-    const CANARY: &str = "c4n4ry";
     require("crs");
     let origin = TestOrigin::start(|request| match request.path() {
         "/public" | "/keyed" => Reply::cacheable("public"),
+        path if path.starts_with("/public/") => Reply::cacheable("public"),
+        path if path.starts_with("/withdrawn/") && request.header("if-none-match").is_some() => {
+            Reply::new(403)
+        }
+        path if path.starts_with("/withdrawn/") => Reply::new(200)
+            .header("cache-control", "max-age=60, stale-while-revalidate=0, stale-if-error=600")
+            .header("age", "60")
+            .header("etag", "\"1\""),
         "/failing" => Reply::new(500),
         "/moved" => Reply::new(302).header("location", &request.target.replace("moved", "private")),
         _ => Reply::new(200).header("cache-control", "private"),
     })
     .await;
     let (collector, logs) = (TestOrigin::start(|_| Reply::new(200)).await, tempfile::tempdir().unwrap());
+    // The other CDN rejects each purge, and repeats its URLs.
+    let cdn = TestOrigin::start(|request| Reply::new(400).body(request.body.clone())).await;
     let toml = format!(
         "[[logs]]\nname = 'all'\nurl = '{collector}/logs'\ngzip = false\nflush = '100ms'\n\
+         [[purge_forward]]\napi = 'cloudflare'\nservice = 'api'\nid = '7'\nurl = '{cdn}'\ntoken = 'of-the-cdn'\n\
          [[services]]\nname = 'api'\nhosts = ['api.test']\norigins = ['{}']\nmasked_parameters_extra = ['sid']\n\
+         purge_from = ['127.0.0.0/8']\n\
          waf = {{ rules = '/usr/share/modsecurity-crs', mode = 'detect' }}\n\
          rules = [{{ when = 'http.request.uri.path eq \"/keyed\"', query_allow = [], key = ['http.request.uri.query'] }}]\n",
         origin.url(),
         collector = collector.url(),
+        cdn = cdn.url(),
     );
     let mut mesh = Mesh::builder()
         .toml(&toml)
@@ -144,7 +224,24 @@ async fn a_token_in_a_query_reaches_the_origin_and_no_log_answer_or_shipped_line
     }
     let mesh = mesh.start().await;
     mesh.led("eu", 1).await;
+    // A node takes this key once it knows that the other one runs this release, and so understands hidden URLs.
+    for node in mesh.running() {
+        let definition = format!("hosts = ['{}.test']\nbucket = true\nmasked_parameters = []", node.name());
+        let put = Request::new("PUT", &format!("/v1/services/{}", node.name()));
+        send(node.admin(), put.header("content-type", "application/toml").body(definition))
+            .await
+            .expect_status(201);
+    }
     mesh.converged().await;
+
+    // Nodes note their stored URLs from the first write on. That one needs no purge if it has removed the only copy itself.
+    visit(mesh.node("lon-1"), "PUT", "/first").await.expect_status(200);
+    for node in mesh.running() {
+        for parameter in ["access_token", "sid"] {
+            let name = format!("{}/{parameter}", node.name());
+            purge_in_each_way(node, &name, &format!("{parameter}={CANARY}"), &origin, &cdn).await;
+        }
+    }
 
     let mut sent = 0;
     for node in mesh.running() {
@@ -171,20 +268,15 @@ async fn a_token_in_a_query_reaches_the_origin_and_no_log_answer_or_shipped_line
         }
         node.send(Request::new("GET", &format!("/?token={CANARY}")).host("unknown.test")).await;
     }
-    let shipped = || {
-        String::from_iter(
-            collector.requests().iter().map(|batch| String::from_utf8_lossy(&batch.body).into_owned()),
-        )
-    };
     until("all lines are shipped", async || {
-        let lines = shipped()
+        let lines = bodies(&collector)
             .lines()
             .filter(|line| line.contains("id_token=") && !line.contains("\"hop\":\""))
             .count();
         (lines >= sent).then_some(()).ok_or_else(|| format!("{lines} of {sent}"))
     })
     .await;
-    assert!(!shipped().contains(CANARY));
+    assert!(!bodies(&collector).contains(CANARY));
 
     for node in mesh.running() {
         let document = node.admin_json("/v1/openapi.json").await;
@@ -196,6 +288,7 @@ async fn a_token_in_a_query_reaches_the_origin_and_no_log_answer_or_shipped_line
             assert!(!node.admin_get(&path).await.text().contains(CANARY), "{path}");
         }
         assert!(node.admin_get("/v1/requests").await.text().contains("sid=REDACTED"));
+        assert!(node.admin_get("/v1/audit").await.text().contains("/sid?sid=..."));
         assert!(node.admin_get("/v1/waf/matches").await.text().contains("ARGS:sid"));
         assert!(!(node.stdout() + &node.stderr()).contains(CANARY));
         assert_eq!(files_with(node.dir(), CANARY), [""; 0]);

@@ -40,12 +40,14 @@ impl Api {
     }
 
     pub async fn purge(&self, mut request: PurgeRequest) -> Answer<PurgeReceipt> {
-        audit::note(Some(&request.service), describe_purge(&request.selectors, request.mode));
+        let mut shown = request.selectors.clone();
         if let Some(edge) = &self.state.edge
             && let Some(service) = edge.current_services().by_name(&request.service)
         {
+            shown = service.masked_selectors(&shown);
             service.complete_purge(&mut request.selectors);
         }
+        audit::note(Some(&request.service), describe_purge(&shown, request.mode));
         let purges = Arc::clone(&self.state.purges);
         self.state.operations.commit(request.timeout, async move { Ok(purges.purge(request).await?) }).await
     }

@@ -67,11 +67,7 @@ pub fn without_rules(view: &View, catalog: &Catalog) -> Vec<NodeId> {
 }
 
 fn below_level(level: u8, view: &View, catalog: &Catalog) -> Vec<NodeId> {
-    let roster = Roster::of(catalog);
-    let lacks =
-        |id: &&NodeId| **id != view.me && roster.nodes.get(id).is_none_or(|node| node.rules_level < level);
-    let is_member = |id: &&NodeId| view.members[*id].status.is_in_ring() || !roster.removed.contains(*id);
-    view.expected().map(|(id, _)| id).filter(lacks).filter(is_member).copied().collect()
+    Roster::of(catalog).members_below(level, view)
 }
 
 #[cfg(test)]

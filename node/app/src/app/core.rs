@@ -201,7 +201,9 @@ impl Core {
             mesh: parts_of_mesh,
             buckets: Some(buckets.clone()),
         });
-        edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.limits.overload);
+        let key = secret.unwrap_or_else(|| tokens::secret_of_members(&identity));
+        edge.protect(&key, config.limits.overload);
+        purges.hide_urls_with(purges::UrlHiding { has_secret: edge.finder_of_secret_urls(), key });
         edge.cap_output(config.limits.output_rate_max.unwrap_or(0));
         edge.monitor().set_pop(&node.pop);
         let prefetcher = Prefetcher::start(prefetch::Parts {

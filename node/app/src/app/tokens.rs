@@ -25,7 +25,7 @@ pub fn lone_secret(key: &libp2p_identity::Keypair) -> Option<ClusterSecret> {
     key.derive_secret(b"catalog").map(|key| ClusterSecret::derive(&key))
 }
 
-/// The key for passes and limits in a mesh without a cluster secret. Clients never see the key that admits its nodes.
+/// The key for passes, limits and purged URLs in a mesh without a cluster secret. Clients never see the key that admits its nodes.
 pub fn secret_of_members(identity: &Identity) -> ClusterSecret {
     ClusterSecret::derive(match &identity.admission {
         Admission::Cluster(key) => key.as_bytes(),

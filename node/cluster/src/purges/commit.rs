@@ -74,7 +74,7 @@ impl Purges {
     /// Commits a change. If another region committed it, the result names the node that was asked there.
     pub(super) async fn propose(
         &self,
-        change: Change,
+        mut change: Change,
         key: Option<u128>,
         deadline: Deadline,
         regions: Regions,
@@ -89,6 +89,9 @@ impl Purges {
             .check_before(&change, deadline.at.saturating_duration_since(Instant::now()))
             .await?;
         let key = key.filter(|key| *key != 0).unwrap_or_else(|| rand::random::<u128>().max(1));
+        if let Change::Purge(purge) = &mut change {
+            self.hide_urls(purge, key);
+        }
         let at_ms = clock.wall_ms();
         let outcome = match replication {
             Some(replication) => {

@@ -4,7 +4,7 @@
 //!
 //! | step | file | what happens |
 //! | --- | --- | --- |
-//! | 1 commit | `commit`, `order`, `propose`, `apply` | A region's Raft group commits the entry, and its members apply it to their stores. |
+//! | 1 commit | `commit`, `hiding`, `order`, `propose`, `apply` | A region's Raft group commits the entry, and its members apply it to their stores. |
 //! | 2 replicate | `replicate` | One task on each node decides which nodes to push to and which to pull from. |
 //! | 3 push | `push` | The leader sends the entry to every PoP, where a node relays it to the others. |
 //! | 4 catch up | `catch_up`, `converge` | A node pulls the entries that it missed, and merges a catalog that differs. |
@@ -29,6 +29,7 @@ mod catch_up;
 mod commit;
 mod converge;
 mod enter;
+mod hiding;
 mod lease;
 mod metrics;
 pub(crate) mod order;
@@ -43,7 +44,10 @@ pub(crate) mod tests;
 mod timeouts;
 mod types;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -63,6 +67,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::{
     acknowledge::AckTracker,
+    hiding::{UrlHasSecret, UrlHiding},
     lease::Leases,
     replicate::Replicator,
     replication::{Replication, Seams},
@@ -118,6 +123,7 @@ struct Inner {
     writing: tokio::sync::Mutex<()>,
     /// One fetch of late entries runs at a time, because it brings what all callers wait for.
     fetching: tokio::sync::Mutex<()>,
+    hiding: OnceLock<UrlHiding>,
     admission: Admission,
     accepted: TaskTracker,
     stop: CancellationToken,
@@ -136,6 +142,7 @@ impl Purges {
             recent: Mutex::default(),
             writing: Default::default(),
             fetching: Default::default(),
+            hiding: OnceLock::new(),
             admission: Admission::new(),
             accepted: TaskTracker::new(),
             stop: CancellationToken::new(),

@@ -54,7 +54,7 @@ pub(crate) fn view_of<'a>(me: u8, all: impl Iterator<Item = (u8, &'a str, Status
 
 const NOW: UnixMs = 1_700_000_000_000;
 
-async fn alone(dir: &tempfile::TempDir) -> Purges {
+pub(super) async fn alone(dir: &tempfile::TempDir) -> Purges {
     let settings =
         store::Settings { dir: dir.path().to_owned(), disk_bytes_max: 0, ..store::Settings::default() };
     let store = Store::open(settings, NOW).await.expect("opens");

@@ -44,12 +44,14 @@ async fn authorise_and_purge(node: &Node, settings: &ServiceSettings, request: &
     for authority in BTreeSet::from([&*request.authority, Authority::split(&request.authority).host()]) {
         add_written(&mut selectors, authority, &request.target, &settings.key);
     }
+    let mut order = Purge { service: settings.name.clone(), selectors, mode };
+    let mut shown = order.clone();
     if let Some(service) = node.services.load().by_name(&settings.name) {
-        service.complete_purge(&mut selectors);
+        service.complete_purge(&mut order.selectors);
+        shown.selectors = service.masked_selectors(&order.selectors);
     }
-    let order = Purge { service: settings.name.clone(), selectors, mode };
     let on_end =
-        node.purge_observer.get().map(|observe| observe(&headers, request.peer.ip().to_canonical(), &order));
+        node.purge_observer.get().map(|observe| observe(&headers, request.peer.ip().to_canonical(), &shown));
     let answer = match node.purges.purge_without_receipt(order).await {
         Ok(id) => Synthetic::new(StatusCode::OK, "purged", format!("purged {id}")),
         Err(error) => {

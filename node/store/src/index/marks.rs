@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use rocksdb::{Direction, IteratorMode, WriteBatch};
 use starling_proto::{
     UnixMs,
-    purge::{Entry, Selector},
+    purge::{Entry, HiddenUrl, Selector},
 };
 
 use super::{
@@ -49,7 +49,9 @@ impl NewMarks {
         pinned.all.remember(entry);
         for selector in &purge.selectors {
             if is_in_table(&purge.service, selector) {
-                let mark = with_selector(entry, purge, selector.clone());
+                // An encrypted URL differs in each purge, and would give one selector many marks.
+                let bare = HiddenUrl::of(selector).map_or_else(|| selector.clone(), HiddenUrl::bare_selector);
+                let mark = with_selector(entry, purge, bare);
                 let hash = blake3::hash(&codec::encode(&(&mark.region, mark.version.epoch, &mark.change))?);
                 self.0.insert([MARK, hash.as_bytes()].concat(), codec::encode(&mark)?);
             } else {

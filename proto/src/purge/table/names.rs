@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Subject;
-use crate::purge::Selector;
+use crate::purge::{HiddenUrl, Selector};
 
 /// The kinds of selectors that have a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -19,6 +19,9 @@ impl Kind {
 
     /// The kind and the name of a selector, or `None` for a whole service.
     pub(super) fn of(selector: &Selector) -> Option<(Self, &str)> {
+        if let Some(hidden) = HiddenUrl::of(selector) {
+            return Some((Self::Url, hidden.name));
+        }
         match selector {
             Selector::Service => None,
             Selector::Host(host) => Some((Self::Host, host)),

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     UnixMs,
-    purge::{Region, Selector, Version},
+    purge::{HiddenUrl, Region, Selector, Version},
 };
 
 /// A selector's overhead beyond its name and marks: a slot in a half-full map, and two allocations.
@@ -25,6 +25,8 @@ pub(super) struct ServiceTable {
     pub(super) fingerprints: Fingerprints,
     /// The lengths of all prefixes, in bytes. A lookup tries only these.
     prefix_lengths: BTreeSet<usize>,
+    /// A [`HiddenUrl`] has been among the selectors. Until then, a lookup hashes no URL.
+    has_hidden_urls: bool,
 }
 
 impl ServiceTable {
@@ -49,6 +51,7 @@ impl ServiceTable {
         if kind == Kind::Prefix {
             self.prefix_lengths.insert(name.len());
         }
+        self.has_hidden_urls |= HiddenUrl::of(selector).is_some();
         let named = &mut self.named[kind as usize];
         let is_new = match named.get_mut(name) {
             Some(marks) => marks.add(mark),
@@ -71,14 +74,20 @@ impl ServiceTable {
         for mark in &self.whole.0 {
             visit(mark);
         }
-        subject.each_name(&self.prefix_lengths, |kind, name| {
+        let mut visit_name = |kind: Kind, name: &str| {
             for mark in self.named[kind as usize].get(name).into_iter().flat_map(|marks| &marks.0) {
                 visit(mark);
             }
             for mark in self.fingerprints.marks_of(kind, name) {
                 visit(&mark);
             }
-        });
+        };
+        subject.each_name(&self.prefix_lengths, &mut visit_name);
+        if self.has_hidden_urls
+            && let Some(name) = HiddenUrl::name_of(subject.url)
+        {
+            visit_name(Kind::Url, &name);
+        }
     }
 
     /// The selectors that have their text.

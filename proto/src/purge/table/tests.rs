@@ -1,4 +1,5 @@
 mod condensed;
+mod hidden;
 
 use proptest::prelude::*;
 
