@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddrV4},
+    net::{IpAddr, SocketAddr},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -30,7 +30,7 @@ use crate::{
     net::{anycast::Provider, inside},
 };
 
-const PORT: u16 = 80;
+pub const HTTP_PORT: u16 = 80;
 /// The limit on requests in flight. It suffices even if all of them time out.
 const UNDER_WAY_MAX: usize = 2_048;
 /// The limit on buffered samples. A round collects them long before it is reached.
@@ -63,7 +63,7 @@ pub struct Clients {
 
 struct Inner {
     provider: u8,
-    vips: Vec<Ipv4Addr>,
+    vips: Vec<IpAddr>,
     names: Arc<Vec<String>>,
     clock: Clock,
     seen: Mutex<Vec<Sample>>,
@@ -79,7 +79,7 @@ impl Clients {
     pub fn start(
         number: u8,
         provider: &Provider,
-        vips: Vec<Ipv4Addr>,
+        vips: Vec<IpAddr>,
         names: Arc<Vec<String>>,
         clock: Clock,
         workload: Workload,
@@ -170,7 +170,7 @@ async fn all(inner: &Arc<Inner>, workload: &Workload) {
     let mut tasks = JoinSet::new();
     let request = Arc::new(Request::new(&workload.host, &workload.target, true));
     for vip in inner.vips.iter().flat_map(|vip| std::iter::repeat_n(*vip, workload.kept)) {
-        let to = SocketAddrV4::new(vip, PORT);
+        let to = SocketAddr::new(vip, HTTP_PORT);
         tasks.spawn(keep(Arc::clone(inner), to, Arc::clone(&request), workload.time_limit));
     }
     if workload.per_s == 0 {
@@ -201,7 +201,7 @@ async fn all(inner: &Arc<Inner>, workload: &Workload) {
         tasks.spawn(async move {
             let sent_us = inner.clock.now_us();
             inner.under_way.lock().insert((sent_us, number));
-            let to = SocketAddrV4::new(inner.vips[vip], PORT);
+            let to = SocketAddr::new(inner.vips[vip], HTTP_PORT);
             let outcome = probe::ask(to, &request, &inner.names, time_limit).await;
             let done_us = inner.clock.now_us();
             let vip = u8::try_from(vip).unwrap_or(u8::MAX);
@@ -213,7 +213,7 @@ async fn all(inner: &Arc<Inner>, workload: &Workload) {
 }
 
 /// Uses one persistent connection, and reopens it when it breaks.
-async fn keep(inner: Arc<Inner>, to: SocketAddrV4, request: Arc<Request>, time_limit: Duration) {
+async fn keep(inner: Arc<Inner>, to: SocketAddr, request: Arc<Request>, time_limit: Duration) {
     loop {
         if let Ok(Ok(mut stream)) = tokio::time::timeout(time_limit, probe::connect(to)).await {
             let _counted = Counted::new(&inner);

@@ -25,8 +25,8 @@ pub struct Failover {
     /// Requests that were in flight at the fault or sent after it.
     pub asked: u64,
     pub lost: u64,
-    /// Those of the lost requests that broke twice, and succeeded on a third attempt.
-    pub broken_twice: u64,
+    /// The durations of the requests that were answered, in ascending order.
+    pub took_us: Vec<u64>,
     /// Requests that broke and succeeded on a retry.
     pub again: u64,
     /// Requests that were lost before the fault.
@@ -56,8 +56,8 @@ pub fn failover(all: &[Sample], cause: &Disruption) -> Failover {
             all.iter().partition(|seen| seen.done_us < *at_us);
         failover.asked += after.len() as u64;
         failover.lost += after.iter().filter(|seen| seen.outcome.node().is_none()).count() as u64;
-        failover.broken_twice +=
-            after.iter().filter(|seen| seen.outcome == Outcome::BrokenTwice).count() as u64;
+        let answered = after.iter().filter(|seen| seen.outcome.node().is_some());
+        failover.took_us.extend(answered.map(|seen| seen.done_us - seen.sent_us));
         failover.again +=
             after.iter().filter(|seen| matches!(seen.outcome, Outcome::Again(_))).count() as u64;
         failover.lost_before += before.iter().filter(|seen| seen.outcome.node().is_none()).count() as u64;
@@ -74,6 +74,7 @@ pub fn failover(all: &[Sample], cause: &Disruption) -> Failover {
         }
     }
     failover.after_us.sort_unstable();
+    failover.took_us.sort_unstable();
     failover
 }
 
@@ -133,12 +134,6 @@ mod tests {
         let slow = Sample { done_us: 9_000, ..seen(0, 1_100, Outcome::By(AMS)) };
         let failover = targets(&[seen(0, 900, Outcome::By(LON)), slow, seen(0, 1_200, Outcome::By(AMS))]);
         assert_eq!(failover.after_us, [210]);
-    }
-
-    #[test]
-    fn a_request_that_broke_twice_is_lost_and_counted_apart() {
-        let failover = targets(&[seen(0, 1_100, Outcome::BrokenTwice), seen(0, 1_200, Outcome::Broken)]);
-        assert_eq!((failover.lost, failover.broken_twice, failover.again), (2, 1, 0));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::{
     process::Command,
     time::{Instant, sleep},
@@ -12,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     clients::{Clients, Workload},
     failover::{Disruption, Failover, Sample, failover},
+    held,
 };
 use crate::{
     chaos::clients::Clock,
@@ -45,6 +47,7 @@ pub struct Fixture {
     clients: Vec<Clients>,
     names: Arc<Vec<String>>,
     clock: Clock,
+    time_limit: Duration,
 }
 
 /// The effects of one fault.
@@ -67,7 +70,15 @@ impl Fixture {
         tell: Progress<'_>,
         cancel: &CancellationToken,
     ) -> Result<Self> {
-        let cluster = Cluster::up_unless(settings, tell, cancel).await?;
+        // The origin inherits this limit, and has a descriptor for each held connection too.
+        let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
+        let mut settings = settings.clone();
+        let services =
+            settings.topology.node.entry("services").or_insert_with(|| toml::Value::Array(Vec::new()));
+        services.as_array_mut().context("`node.services` is not an array")?.push(held::service().into());
+
+        let cluster = Cluster::up_unless(&settings, tell, cancel).await?;
         let fixture = tokio::select! {
             biased;
             () = cancel.cancelled() => Err(anyhow!("interrupted")),
@@ -88,7 +99,7 @@ impl Fixture {
         let anycast = net.anycast()?.clone();
         let names: Arc<Vec<String>> = Arc::new(state.nodes.iter().map(|node| node.name.clone()).collect());
         let clock = Clock(std::time::Instant::now());
-        let mut fixture = Self { cluster, net, anycast, clients: Vec::new(), names, clock };
+        let mut fixture = Self { cluster, net, anycast, clients: Vec::new(), names, clock, time_limit };
         let (host, target) = (HOST.to_owned(), "/o/7/1?bytes=64".to_owned());
         let workload = Workload { per_s, host, target, kept: KEPT, time_limit };
         fixture.warm(&workload.target).await?;
@@ -135,6 +146,20 @@ impl Fixture {
         nodes.map(|node| node.name).collect()
     }
 
+    /// The names of all nodes, in the order of the topology.
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    pub fn namespace(&self, node: &str) -> Result<String> {
+        self.cluster.node(node)?.namespace.with_context(|| format!("{node} has no namespace"))
+    }
+
+    /// The timeout of a client's request.
+    pub fn time_limit(&self) -> Duration {
+        self.time_limit
+    }
+
     /// The time on the clients' clock.
     pub fn now_us(&self) -> u64 {
         self.clock.now_us()
@@ -172,6 +197,21 @@ impl Fixture {
             ensure!(began.elapsed() < ROUTES_TIMEOUT, "after {ROUTES_TIMEOUT:?} {wrong}");
             sleep(STEP).await;
         }
+    }
+
+    /// Waits until a node has withdrawn all its routes.
+    pub async fn wait_withdrawn(&self, node: &str) -> Result<()> {
+        let node = self.cluster.node(node)?;
+        let began = Instant::now();
+        while self.anycast.is_announcing(&node.pop, node.http.ip())? {
+            ensure!(
+                began.elapsed() < ROUTES_TIMEOUT,
+                "after {ROUTES_TIMEOUT:?} {} still has routes",
+                node.name
+            );
+            sleep(STEP).await;
+        }
+        Ok(())
     }
 
     /// Injects a fault and observes the clients for `lasts`. The clients of provider `of`, or of all, must leave the

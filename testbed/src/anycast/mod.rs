@@ -5,6 +5,8 @@
 mod clients;
 mod failover;
 mod fixture;
+mod flood;
+mod held;
 mod plot;
 mod probe;
 mod report;

@@ -2,13 +2,13 @@
 
 use std::{
     io::{Error, ErrorKind},
-    net::SocketAddrV4,
+    net::SocketAddr,
     time::Duration,
 };
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpSocket, TcpStream},
+    net::TcpStream,
     time::timeout,
 };
 
@@ -22,11 +22,8 @@ pub enum Outcome {
     /// The connection broke before the first response byte, as it does when a route moves. This node answered the
     /// immediate retry that a browser would make.
     Again(u16),
-    /// Two connections broke before the first response byte, and a third attempt was answered. A browser would have given up, so
-    /// the request is lost.
-    BrokenTwice,
     Refused,
-    /// The connection broke three times, or in the middle of a response.
+    /// The connection broke twice, or in the middle of a response.
     Broken,
     /// The request timed out.
     Silent,
@@ -39,7 +36,7 @@ impl Outcome {
     pub fn node(self) -> Option<u16> {
         match self {
             Self::By(node) | Self::Again(node) => Some(node),
-            Self::BrokenTwice | Self::Refused | Self::Broken | Self::Silent | Self::Wrong => None,
+            Self::Refused | Self::Broken | Self::Silent | Self::Wrong => None,
         }
     }
 }
@@ -68,10 +65,10 @@ enum Fault {
     Wrong,
 }
 
-/// Sends the request, and retries at most twice if the connection breaks early. The timeout covers all attempts.
-pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], time_limit: Duration) -> Outcome {
+/// Sends the request, and retries once if the connection breaks early. The timeout covers both attempts.
+pub async fn ask(to: SocketAddr, request: &Request, names: &[String], time_limit: Duration) -> Outcome {
     let attempts = async {
-        for if_answered in [Outcome::By, Outcome::Again, |_| Outcome::BrokenTwice] {
+        for if_answered in [Outcome::By, Outcome::Again] {
             match once(to, request, names).await {
                 Ok(node) => return if_answered(node),
                 Err(Fault::Early(error)) if is_broken(&error) => {}
@@ -83,8 +80,8 @@ pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], time_lim
     timeout(time_limit, attempts).await.unwrap_or(Outcome::Silent)
 }
 
-pub async fn connect(to: SocketAddrV4) -> Result<TcpStream, Error> {
-    let stream = TcpSocket::new_v4()?.connect(to.into()).await?;
+pub async fn connect(to: SocketAddr) -> Result<TcpStream, Error> {
+    let stream = TcpStream::connect(to).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -93,7 +90,7 @@ pub async fn on(stream: &mut TcpStream, request: &Request, names: &[String], tim
     matches!(timeout(time_limit, exchange(stream, request, names)).await, Ok(Ok(_)))
 }
 
-async fn once(to: SocketAddrV4, request: &Request, names: &[String]) -> Result<u16, Fault> {
+async fn once(to: SocketAddr, request: &Request, names: &[String]) -> Result<u16, Fault> {
     let mut stream = connect(to).await.map_err(Fault::Early)?;
     exchange(&mut stream, request, names).await
 }
@@ -171,7 +168,7 @@ impl Head {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, SocketAddr};
+    use std::net::Ipv4Addr;
 
     use tokio::net::TcpListener;
 
@@ -194,9 +191,9 @@ mod tests {
     }
 
     /// Serves one connection after the other: each answer is sent and the connection closed, or it is broken at once.
-    async fn server(answers: Vec<Option<&'static str>>) -> SocketAddrV4 {
+    async fn server(answers: Vec<Option<&'static str>>) -> SocketAddr {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let SocketAddr::V4(address) = listener.local_addr().unwrap() else { unreachable!("it is asked for") };
+        let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
             for answer in answers {
                 let (mut stream, _) = listener.accept().await.unwrap();
@@ -220,8 +217,7 @@ mod tests {
         let cases = [
             (vec![Some(ANSWER)], Outcome::By(0)),
             (vec![None, Some(ANSWER)], Outcome::Again(0)),
-            (vec![None, None, Some(ANSWER)], Outcome::BrokenTwice),
-            (vec![None, None, None, Some(ANSWER)], Outcome::Broken),
+            (vec![None, None, Some(ANSWER)], Outcome::Broken),
             // A retry in the middle of a response could mix two responses.
             (vec![Some(&ANSWER[..ANSWER.len() - 1]), Some(ANSWER)], Outcome::Broken),
             (vec![Some("HTTP/1.1 503 No\r\n\r\n"), Some(ANSWER)], Outcome::Wrong),

@@ -1,8 +1,11 @@
 //! The report of an anycast scenario.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
-use super::fixture::Trial;
+use super::{fixture::Trial, held::Tally};
+
+/// No held connection may pause for longer.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default)]
 pub struct Report {
@@ -10,6 +13,8 @@ pub struct Report {
     pub lines: Vec<String>,
     /// This is empty if the scenario passed.
     pub problems: Vec<String>,
+    /// Whether times and rates are only reported.
+    pub(super) may_stall: bool,
 }
 
 impl Report {
@@ -43,18 +48,58 @@ impl Report {
 
     /// Reports any lost request as a problem.
     pub fn lossless(&mut self, what: &str, trials: &[Trial]) {
-        self.demand_no_loss(what, trials.iter().map(|trial| trial.failover.lost).sum());
-    }
-
-    /// Reports any lost request as a problem, unless two changes of routes explain its loss.
-    pub fn lossless_but_for_two_breaks(&mut self, what: &str, trials: &[Trial]) {
-        let unexplained = |trial: &Trial| trial.failover.lost - trial.failover.broken_twice;
-        self.demand_no_loss(what, trials.iter().map(unexplained).sum());
-    }
-
-    fn demand_no_loss(&mut self, what: &str, lost: u64) {
+        let lost: u64 = trials.iter().map(|trial| trial.failover.lost).sum();
         if lost > 0 {
             self.problems.push(format!("{what}: {lost} requests were lost, and none may be"));
+        }
+    }
+
+    /// Adds the figures of a change of routes that must lose no request and break no connection.
+    pub fn harmless(&mut self, what: &str, trials: &[Trial], held: &Tally) {
+        self.trials(what, trials);
+        self.lossless(what, trials);
+        self.unbroken(what, held);
+    }
+
+    /// Adds the figures of held connections. Some must have moved, and none may have broken or paused.
+    pub fn unbroken(&mut self, what: &str, held: &Tally) {
+        self.undisturbed(what, held);
+        self.demand_move(what, held);
+    }
+
+    /// Adds the figures of held connections. None may have broken or paused.
+    pub fn undisturbed(&mut self, what: &str, held: &Tally) {
+        self.survived(what, held);
+        if held.longest_pause() > PAUSE_MAX {
+            self.too_slow(format!(
+                "{what}: a connection paused for {:.1?}, over {PAUSE_MAX:?}",
+                held.longest_pause()
+            ));
+        }
+    }
+
+    /// Adds the figures of held connections. None may have broken.
+    pub fn survived(&mut self, what: &str, held: &Tally) {
+        self.lines.push(format!("{what}: {held}"));
+        if let Some(first) = held.first_end() {
+            let count = held.ends().count();
+            self.problems
+                .push(format!("{what}: {count} held connections broke, and none may; the first: {first}"));
+        }
+    }
+
+    pub fn demand_move(&mut self, what: &str, held: &Tally) {
+        if held.moved() == 0 {
+            self.problems.push(format!("{what}: no held connection moved, so nothing is shown"));
+        }
+    }
+
+    /// Reports a missed time or rate. It is a problem unless the machine may stall.
+    pub fn too_slow(&mut self, finding: String) {
+        if self.may_stall {
+            self.lines.push(format!("not judged: {finding}"));
+        } else {
+            self.problems.push(finding);
         }
     }
 }
@@ -115,7 +160,13 @@ fn ms(us: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::failover::Failover, *};
+    use super::{
+        super::{
+            failover::Failover,
+            held::{Cause, End, Fate},
+        },
+        *,
+    };
 
     fn trial(after_us: &[u64], never: &[(u8, u8)], lost: u64) -> Trial {
         let failover = Failover {
@@ -143,12 +194,23 @@ mod tests {
     }
 
     #[test]
-    fn two_breaks_excuse_only_the_requests_that_had_them() {
-        let mut trials = [trial(&[1], &[], 3)];
-        trials[0].failover.broken_twice = 2;
-        let mut report = Report::new("pop-drain");
-        report.lossless_but_for_two_breaks("ams", &trials);
-        assert_eq!(report.problems, ["ams: 1 requests were lost, and none may be"]);
+    fn held_connections_must_move_and_go_on_and_a_pause_counts_unless_the_machine_may_stall() {
+        let problems = |fate: Fate, may_stall| {
+            let mut report = Report { may_stall, ..Report::new("pop-drain") };
+            report.unbroken("lon", &Tally { fates: vec![fate] });
+            report.problems.join("; ")
+        };
+        let ended = Fate {
+            end: Some(End { at: tokio::time::Instant::now(), cause: Cause::Silent }),
+            ..Fate::moved()
+        };
+        let paused = Fate { longest_pause: 2 * PAUSE_MAX, ..Fate::moved() };
+
+        assert_eq!(problems(Fate::moved(), false), "");
+        assert!(problems(Fate { has_moved: false, ..Fate::moved() }, true).contains("nothing is shown"));
+        assert!(problems(ended, true).contains("1 held connections broke"));
+        assert!(problems(paused.clone(), false).contains("paused for 2.0s"));
+        assert_eq!(problems(paused, true), "");
     }
 
     #[test]

@@ -35,6 +35,9 @@ pub struct Anycast {
     /// Requests per second from each provider's clients
     #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=2000))]
     rate: u32,
+    /// Held connections of each kind: downloads, uploads, WebSockets and HTTP/3
+    #[arg(long, default_value_t = 200, value_name = "N", value_parser = clap::value_parser!(u16).range(16..=1000))]
+    held: u16,
     /// The request timeout of clients, in milliseconds
     #[arg(long, alias = "patience-ms", default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=60_000))]
     timeout_ms: u64,
@@ -96,7 +99,12 @@ impl Anycast {
         }
         scenarios.sort_unstable();
         scenarios.dedup();
-        let options = Options { rounds: self.rounds.into(), out: self.out.clone(), may_stall: false };
+        let options = Options {
+            rounds: self.rounds.into(),
+            held: self.held.into(),
+            out: self.out.clone(),
+            may_stall: false,
+        };
         let mut all = Vec::new();
         for scenario in scenarios {
             say!("{:>6.1} s  {}", begun.elapsed().as_secs_f64(), scenario.name());

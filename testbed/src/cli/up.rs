@@ -5,6 +5,7 @@ mod status;
 
 use std::{
     ffi::OsString,
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -174,7 +175,7 @@ fn describe_testbed(state: &State, dir: &Path, took: Duration) -> String {
 fn anycast(state: &State) -> Vec<String> {
     let Some(anycast) = state.anycast() else { return Vec::new() };
     // A topology has one of each at least.
-    let (provider, vip) = (&anycast.providers[0], anycast.prefixes[0].vip());
+    let (provider, vip) = (&anycast.providers[0], SocketAddr::new(anycast.prefixes[0].vip(), 80));
     let socket = anycast.birds[&provider.name].display();
     vec![
         format!(

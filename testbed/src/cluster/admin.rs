@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use http::Method;
 
 use super::LOOK_TIMEOUT;
@@ -22,6 +22,15 @@ impl Admin {
     /// `GET path` as JSON.
     pub async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         self.get_in(path, GET_TIMEOUT).await?.json().with_context(|| self.of(path))
+    }
+
+    /// The sum of all series of a metric. It is 0 if the node has none.
+    pub async fn metric(&self, name: &str) -> anyhow::Result<f64> {
+        let answer = self.get_in("/metrics", GET_TIMEOUT).await?;
+        ensure!(answer.status.is_success(), "{}: {}", self.of("/metrics"), answer.status);
+        let text = String::from_utf8_lossy(&answer.body);
+        let series = text.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+        Ok(series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
     }
 
     /// Posts JSON, and returns the response whatever its status.

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, ensure};
 
 use super::{Node, State, admin_token_config, mesh::run, process::Launch};
-use crate::net::anycast::Anycast;
+use crate::{net::anycast::Anycast, topology::merge};
 
 const LOG_LINES: usize = 12;
 
@@ -141,20 +141,30 @@ fn peers(nodes: &[Node], name: &str) -> Vec<SocketAddr> {
 /// Writes a node's configuration, and its ticket unless it gets one by joining.
 pub fn provision(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<()> {
     fs::create_dir_all(&node.dir).with_context(|| format!("cannot make {}", node.dir.display()))?;
-    let own = match (state.anycast(), node.http.ip()) {
-        (Some(anycast), IpAddr::V4(address)) => Some(anycast.node(address)),
-        _ => None,
-    };
-    let mut config = state.topology.node_config(&format!("http://{}", state.origin.address), own)?;
-    if let Some(token) = &state.token {
-        config.push_str(&admin_token_config("testbed", token));
-    }
-    let file = node.dir.join("node.toml");
-    fs::write(&file, config).with_context(|| format!("cannot write {}", file.display()))?;
+    write_config(testbed, state, node, &toml::Table::new())?;
     if state.topology.joined {
         return Ok(());
     }
     node.admission().issue(binary_of(state, node), testbed, &node.dir.join("data"), &node.dir.join("ticket"))
+}
+
+/// Writes a node's configuration: that of the topology, with these changes.
+pub fn write_config(testbed: &Path, state: &State, node: &Node, changes: &toml::Table) -> anyhow::Result<()> {
+    let own = match (state.anycast(), node.http.ip()) {
+        (Some(anycast), IpAddr::V4(address)) => Some(anycast.node(address)),
+        _ => None,
+    };
+    let mut topology = state.topology.clone();
+    if let Some(anycast) = state.anycast() {
+        super::anycast::add_defaults(&mut topology, testbed, anycast, node)?;
+    }
+    merge(&mut topology.node, changes.clone());
+    let mut config = topology.node_config(&format!("http://{}", state.origin.address), own)?;
+    if let Some(token) = &state.token {
+        config.push_str(&admin_token_config("testbed", token));
+    }
+    let file = node.dir.join("node.toml");
+    fs::write(&file, config).with_context(|| format!("cannot write {}", file.display()))
 }
 
 /// Runs `starling config check` on a node's configuration.

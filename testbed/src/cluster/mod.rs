@@ -4,6 +4,7 @@
 //! one started, and `down` leaves nothing behind.
 
 mod admin;
+mod anycast;
 mod down;
 mod hand_over;
 mod joining;
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::process::Launch;
 pub use self::{
     admin::Admin,
+    anycast::{HTTPS_PORT, TLS_NAME},
     launch::{built_binary, node_binary, testbed_binary},
     mesh::{Admission, admin_token_config, create_cluster_key, free_port, start_mesh},
     process::{ProcessState, without_settings},
@@ -226,6 +228,11 @@ impl Cluster {
             Ok(())
         })?;
         launch::provision(self.dir(), &self.state(), &self.node(name)?)
+    }
+
+    /// Rewrites a node's configuration file as that of the topology with these changes. The node reads it at its next start or reload.
+    pub fn configure(&self, name: &str, changes: &toml::Table) -> anyhow::Result<()> {
+        launch::write_config(self.dir(), &self.state(), &self.node(name)?, changes)
     }
 
     /// Chooses what a node runs from its next start on: this binary, or that of the testbed.

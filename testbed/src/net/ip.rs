@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::Write,
     path::Path,
-    process::{Command, Stdio},
+    process::{Command, Output, Stdio},
     sync::atomic::{AtomicU32, Ordering::Relaxed},
     thread,
 };
@@ -41,19 +41,7 @@ pub fn batch(namespace: Option<&str>, commands: &str, harmless: &[&str]) -> Resu
     if commands.is_empty() {
         return Ok(());
     }
-    let mut command = Command::new("ip");
-    if let Some(namespace) = namespace {
-        command.args(["-n", namespace]);
-    }
-    command.args(["-force", "-batch", "-"]);
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut ip = command.spawn().context("ip")?;
-    let mut stdin = ip.stdin.take().context("it was asked for")?;
-    let output = thread::scope(|scope| {
-        // Writing and reading on one thread could deadlock.
-        scope.spawn(move || stdin.write_all(commands.as_bytes()));
-        ip.wait_with_output()
-    })?;
+    let output = feed(namespace, commands)?;
     let errors = String::from_utf8_lossy(&output.stderr);
     let is_harmless = |line: &str| {
         line.trim().is_empty()
@@ -65,6 +53,36 @@ pub fn batch(namespace: Option<&str>, commands: &str, harmless: &[&str]) -> Resu
         bail!("ip in {}: {}; of:\n{commands}", namespace.unwrap_or("the root namespace"), harmful.join("; "));
     }
     Ok(())
+}
+
+/// Runs one command per line, and returns one line of output for each. That of a failed command is empty.
+pub fn answers(namespace: &str, commands: &str) -> Result<Vec<String>> {
+    let output = feed(Some(namespace), commands)?;
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let mut answers: Vec<String> = stdout.lines().map(str::to_owned).collect();
+    for number in stderr.lines().filter_map(|line| line.strip_prefix("Command failed -:")) {
+        let number: usize = number.parse().with_context(|| format!("ip in {namespace}: {stderr}"))?;
+        answers.insert(number.saturating_sub(1).min(answers.len()), String::new());
+    }
+    ensure!(answers.len() == commands.lines().count(), "ip in {namespace} skipped commands: {stderr}");
+    Ok(answers)
+}
+
+fn feed(namespace: Option<&str>, commands: &str) -> Result<Output> {
+    let mut command = Command::new("ip");
+    if let Some(namespace) = namespace {
+        command.args(["-n", namespace]);
+    }
+    command.args(["-oneline", "-force", "-batch", "-"]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut ip = command.spawn().context("ip")?;
+    let mut stdin = ip.stdin.take().context("it was asked for")?;
+    let output = thread::scope(|scope| {
+        // Writing and reading on one thread could deadlock.
+        scope.spawn(move || stdin.write_all(commands.as_bytes()));
+        ip.wait_with_output()
+    })?;
+    Ok(output)
 }
 
 /// Runs a closure on a thread inside a namespace. Sockets and devices that it creates stay there.
@@ -79,6 +97,12 @@ pub fn inside<T: Send>(namespace: &str, act: impl FnOnce() -> T + Send) -> Resul
         Ok(result) => result.with_context(|| format!("cannot enter namespace {namespace}")),
         Err(panic) => std::panic::resume_unwind(panic),
     }
+}
+
+/// Sets a kernel parameter of a namespace. `name` is its path below `/proc/sys/net`.
+pub fn set(namespace: &str, name: &str, value: &str) -> Result<()> {
+    let written = inside(namespace, || std::fs::write(Path::new("/proc/sys/net").join(name), value))?;
+    written.with_context(|| format!("cannot set net/{name} in {namespace}"))
 }
 
 /// The names of all namespaces.

@@ -1,4 +1,4 @@
-//! The network settings of one machine: its address towards other nodes, and its firewall.
+//! The network settings of one machine: its address towards other nodes, its firewall, and the MTUs of its paths.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -57,4 +57,17 @@ pub fn firewall(namespace: &str, closed: Option<SocketAddr>) -> Result<()> {
     };
     let done = ip::run(&["netns", "exec", namespace, "nft", &format!("add table {TABLE}; {rules}")]);
     done.map(drop).context("cannot set the firewall (package nftables)")
+}
+
+/// The MTU that a machine has learnt by ICMP for the path from one of its addresses.
+pub fn learnt_mtu(namespace: &str, from: IpAddr, to: IpAddr) -> Result<Option<u16>> {
+    let route = ip::run(&["-n", namespace, "route", "get", &to.to_string(), "from", &from.to_string()])?;
+    let mut words = route.split_whitespace().skip_while(|word| *word != "mtu");
+    Ok(words.nth(1).and_then(|mtu| mtu.parse().ok()))
+}
+
+/// Makes a machine forget the MTUs that it has learnt for the family of an address.
+pub fn forget_mtus(namespace: &str, like: IpAddr) -> Result<()> {
+    let family = if like.is_ipv4() { "-4" } else { "-6" };
+    ip::run(&["-n", namespace, family, "route", "flush", "cache"]).map(drop)
 }

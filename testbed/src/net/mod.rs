@@ -39,8 +39,8 @@ use tokio::task::spawn_blocking;
 use self::wan::control::{Command, Reply, Stats, send_command};
 pub use self::{
     create::{NetGuard, create},
-    ip::inside,
-    machine::firewall,
+    ip::{inside, set},
+    machine::{firewall, forget_mtus, learnt_mtu},
 };
 use crate::{
     cluster::Process,

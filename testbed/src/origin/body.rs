@@ -90,7 +90,7 @@ pub fn dripped(pieces: Vec<Bytes>, pause: Duration) -> Body {
     }))
 }
 
-fn streamed(chunks: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static) -> Body {
+pub fn streamed(chunks: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static) -> Body {
     StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync()
 }
 

@@ -1,5 +1,5 @@
 //! An origin server: a real tree of files; below `/demo/` resources that are large, slow, tagged,
-//! private, or that break; and the [versioned origin](crate::versioned) at `/o/` and `/control/`.
+//! private, or that break; endless exchanges below `/held/`; and the [versioned origin](crate::versioned) at `/o/` and `/control/`.
 //!
 //! It is written apart from the cache that it is put behind: it shares no parser with it, so that a mistake
 //! in one does not hide in the other. It speaks HTTP/1.1 in clear and is meant for loopback.
@@ -7,6 +7,7 @@
 pub(crate) mod body;
 mod demo;
 pub(crate) mod entity;
+pub(crate) mod held;
 mod pattern;
 mod site;
 mod stats;
@@ -98,7 +99,8 @@ impl Origin {
         let versioned = versioned::Server::new(settings.content_versions.as_deref())?;
         let stats = Arc::new(Stats::default());
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let server = Arc::new(Server { site, versioned, stats: Arc::clone(&stats), log: settings.log });
+        let held = held::Server { stop: stop.clone(), tasks: tasks.clone() };
+        let server = Arc::new(Server { site, versioned, held, stats: Arc::clone(&stats), log: settings.log });
         let accepting = Accepting {
             listener,
             server,
@@ -169,6 +171,7 @@ impl Accepting {
 struct Server {
     site: Site,
     versioned: versioned::Server,
+    held: held::Server,
     stats: Arc<Stats>,
     log: bool,
 }
@@ -186,7 +189,8 @@ impl Server {
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)
-            .serve_connection(TokioIo::new(stream), service);
+            .serve_connection(TokioIo::new(stream), service)
+            .with_upgrades();
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             // A broken connection is its client's affair, or was asked for (`/demo/die`).
@@ -204,6 +208,8 @@ impl Server {
             demo::answer(request, count, &self.stats).await
         } else if versioned::Server::has(target.path()) {
             self.versioned.answer(request, client_ip).await
+        } else if target.path().starts_with(held::PATH) {
+            self.held.answer(request, client_ip)
         } else if matches!(method, Method::GET | Method::HEAD) {
             self.site.answer(&request).await
         } else {

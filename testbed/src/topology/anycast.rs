@@ -1,8 +1,13 @@
 //! A topology's anycast prefixes and transit providers.
 
-use std::{collections::BTreeSet, net::Ipv4Addr, str::FromStr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    str::FromStr,
+};
 
 use anyhow::{Context, bail, ensure};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::{Topology, check::check_name};
@@ -19,6 +24,11 @@ const BFD_MS: u32 = 100;
 const BFD_MS_MAX: u32 = 60_000;
 /// The keys that the testbed generates for each node.
 const OWN_KEYS: [&str; 4] = ["prefixes", "providers", "bgp", "communities"];
+/// The addresses of nodes, routers and clients.
+const OWN_RANGES: [IpNet; 2] = [
+    IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 0)), 8),
+    IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfd01, 0, 0, 0, 0, 0, 0, 0)), 16),
+];
 
 /// `[anycast]`: it needs a network of namespaces, and BIRD.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,7 +39,7 @@ pub struct Anycast {
     /// measure detection use a longer one.
     #[serde(default = "bfd_ms")]
     pub bfd_ms: u32,
-    /// The service prefixes. The first address of each is on every node.
+    /// The service prefixes. The first address of each is on every node. One of IPv6 makes the network dual-stack.
     pub prefixes: Vec<Prefix>,
     /// The providers; all PoPs are connected to all of them, and they to each other.
     pub providers: Vec<Provider>,
@@ -50,26 +60,26 @@ pub struct Provider {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Prefix {
-    pub network: Ipv4Addr,
-    pub length: u8,
-}
+pub struct Prefix(IpNet);
 
 impl Prefix {
     /// The address in the prefix on which nodes serve.
-    pub fn vip(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits() + u32::from(self.length < 32))
+    pub fn vip(self) -> IpAddr {
+        let has_room = self.0.prefix_len() < self.0.max_prefix_len();
+        match self.0.network() {
+            IpAddr::V4(network) => Ipv4Addr::from_bits(network.to_bits() + u32::from(has_room)).into(),
+            IpAddr::V6(network) => Ipv6Addr::from_bits(network.to_bits() + u128::from(has_room)).into(),
+        }
     }
 
     fn overlaps(self, other: Self) -> bool {
-        let mask = mask(self.length.min(other.length));
-        self.network.to_bits() & mask == other.network.to_bits() & mask
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 }
 
 impl std::fmt::Display for Prefix {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.network, self.length)
+        self.0.fmt(f)
     }
 }
 
@@ -77,13 +87,11 @@ impl FromStr for Prefix {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let wrong = || format!("{text:?} is not an IPv4 prefix, such as 198.18.0.0/27");
-        let (network, length) = text.split_once('/').with_context(wrong)?;
-        let (network, length): (Ipv4Addr, u8) =
-            (network.parse().with_context(wrong)?, length.parse().with_context(wrong)?);
-        ensure!((8..=32).contains(&length), "{text:?}: the length must be from 8 to 32");
-        ensure!(network.to_bits() & !mask(length) == 0, "{text:?} has bits beyond its length");
-        Ok(Self { network, length })
+        let wrong = || format!("{text:?} is not a prefix, such as 198.18.0.0/27 or 2001:db8::/48");
+        let net: IpNet = text.parse().with_context(wrong)?;
+        ensure!(net.prefix_len() >= 8, "{text:?}: the length must be from 8 to {}", net.max_prefix_len());
+        ensure!(net == net.trunc(), "{text:?} has bits beyond its length");
+        Ok(Self(net))
     }
 }
 
@@ -101,10 +109,6 @@ impl From<Prefix> for String {
     }
 }
 
-fn mask(length: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(length)).unwrap_or(0)
-}
-
 impl Topology {
     pub(super) fn check_anycast(&self) -> anyhow::Result<()> {
         let Some(anycast) = &self.anycast else { return Ok(()) };
@@ -120,10 +124,9 @@ impl Topology {
             "`anycast.prefixes`: {count}; 1 to {PREFIXES_MAX} are allowed"
         );
         for (at, prefix) in prefixes.iter().enumerate() {
-            ensure!(
-                prefix.network.octets()[0] != 10,
-                "`anycast.prefixes[{at}]`: {prefix} lies in 10.0.0.0/8, of which the network is made"
-            );
+            if let Some(own) = OWN_RANGES.into_iter().find(|own| prefix.overlaps(Prefix(*own))) {
+                bail!("`anycast.prefixes[{at}]`: {prefix} lies in {own}, of which the network is made");
+            }
             if let Some(other) = prefixes[..at].iter().find(|other| prefix.overlaps(**other)) {
                 bail!("`anycast.prefixes[{at}]`: {prefix} overlaps {other}");
             }

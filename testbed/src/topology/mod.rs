@@ -24,7 +24,7 @@
 //!
 //! [anycast]                     # addresses that all PoPs announce by BGP; needs `up --netns` and BIRD
 //! asn = 64512
-//! prefixes = ["198.18.0.0/27"]
+//! prefixes = ["198.18.0.0/27", "2001:db8::/48"]
 //! [[anycast.providers]]
 //! name = "transit-a"
 //! asn = 64601

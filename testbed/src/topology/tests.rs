@@ -126,7 +126,7 @@ fn an_invalid_topology_is_reported_with_its_field() {
 const ANYCAST: &str = r#"
 [anycast]
 asn = 64512
-prefixes = ["198.18.0.0/27", "198.18.0.32/27"]
+prefixes = ["198.18.0.0/27", "198.18.0.32/27", "2001:db8::/48"]
 [[anycast.providers]]
 name = "transit"
 asn = 64601
@@ -138,7 +138,7 @@ fn invalid_anycast_settings_are_reported_with_their_field() {
     let text = format!("{TWO}{ANYCAST}");
     let anycast = Topology::parse(&text).expect("it makes sense").anycast.expect("it is there");
     let vips: Vec<String> = anycast.prefixes.iter().map(|prefix| prefix.vip().to_string()).collect();
-    assert_eq!(vips, ["198.18.0.1", "198.18.0.33"]);
+    assert_eq!(vips, ["198.18.0.1", "198.18.0.33", "2001:db8::1"]);
     let cases = [
         ("asn = 64512", "asn = 64601", vec!["providers[0].asn", "64601 is taken"]),
         ("asn = 64512", "asn = 65535", vec!["anycast.asn", "65534"]),
@@ -146,7 +146,8 @@ fn invalid_anycast_settings_are_reported_with_their_field() {
         ("\"198.18.0.32/27\"", "\"198.18.0.0/24\"", vec!["prefixes[1]", "overlaps 198.18.0.0/27"]),
         ("\"198.18.0.32/27\"", "\"198.18.0.33/27\"", vec!["198.18.0.33/27", "beyond its length"]),
         ("\"198.18.0.32/27\"", "\"10.7.0.0/27\"", vec!["prefixes[1]", "10.0.0.0/8"]),
-        ("\"198.18.0.32/27\"", "\"2001:db8::/48\"", vec!["2001:db8::/48", "not an IPv4 prefix"]),
+        ("\"198.18.0.32/27\"", "\"fd01:7::/48\"", vec!["prefixes[1]", "fd01::/16"]),
+        ("\"198.18.0.32/27\"", "\"2001:db8::\"", vec!["2001:db8::", "not a prefix"]),
         ("name = \"transit\"", "name = \"lon\"", vec!["providers[0].name", "\"lon\" is taken"]),
         ("\"nyc\", \"lon\"]\n", "\"nyc\"]\n", vec!["providers[0].prefers", "lon, nyc"]),
         ("[anycast]", "[node.anycast]\nprefixes = []\n[anycast]", vec!["node.anycast.prefixes"]),

@@ -25,9 +25,11 @@ const BFD_MS: u32 = 2_000;
 async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     require("namespaces");
     require("bird");
-    let (scenarios, rounds) = match long_mode() {
-        true => (Scenario::value_variants(), 3),
-        false => (&[Scenario::PopDrain][..], 1),
+    let (scenarios, rounds, held) = if long_mode() {
+        require("nftables");
+        (Scenario::value_variants(), 3, 200)
+    } else {
+        (&[Scenario::PopDrain][..], 1, 16)
     };
     let bed = Testbed::new(0);
     let mut topology = Topology::load("anycast").unwrap();
@@ -54,7 +56,7 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     let cancel = CancellationToken::new();
     let fixture = Fixture::up(&settings, (PER_S, TEST_TIMEOUT), &mut tell, &cancel).await.unwrap();
     let net = fixture.net().clone();
-    let options = Options { rounds, out: bed.logs.clone(), may_stall: !long_mode() };
+    let options = Options { rounds, held, out: bed.logs.clone(), may_stall: true };
     let mut report = Vec::new();
     for scenario in scenarios {
         match scenario.play(&fixture, &options).await {

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::Options;
+use super::{Options, hold};
 use crate::anycast::{
     Fixture, Report,
     failover::Sample,
@@ -79,18 +79,20 @@ pub async fn play(fixture: &Fixture, options: &Options, report: &mut Report) -> 
             workload.per_s = if other == number { (capacities[&pop] / 2.0) as u32 } else { OTHERS };
         });
     }
+    let mut held = hold(fixture, options, &[number]).await?;
     let before = fixture.now_us();
     fixture.take()?;
     let mut watched = Watched::new(fixture).await?;
     watched.for_(BEFORE).await?;
     let grown = fixture.now_us();
     fixture.clients(number).ask(|workload| workload.per_s = asked as u32);
-    let settled = watched.until_quiet().await?;
+    let settled = held.during(watched.until_quiet()).await?;
     let over = fixture.now_us();
     for (other, _) in fixture.providers() {
         fixture.clients(other).ask(|workload| workload.per_s = OTHERS);
     }
     let Watched { changes, seen, .. } = watched;
+    report.unbroken(&format!("{pop} sheds"), &held.tally().await?);
 
     let loads = Loads::new(&seen, &pop_of, &capacities, (before, over));
     let file = options.out.join("pop-overload.svg");

@@ -4,51 +4,65 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{DRAIN_TIMEOUT, Options, Place, lasts, places, rounds};
-use crate::anycast::{Fixture, Report, fixture::Trial};
+use super::{DRAIN_TIMEOUT, Options, Place, hold, lasts, places, rounds};
+use crate::anycast::{
+    Fixture, Report,
+    held::{Renew, Tally},
+};
 
 pub async fn cut(fixture: &Fixture, options: &Options, report: &mut Report) -> Result<()> {
     let net = fixture.net();
     for Place { number, provider, pop, nodes } in &places(fixture) {
         let who = (&nodes[..], Some(*number));
-        let carrier = async |has| net.carrier(pop, provider, has).await;
-        let trials =
-            rounds(fixture, options, who, async || carrier(false).await, async || carrier(true).await);
-        report.trials(&format!("{pop} to {provider}, carrier lost"), &trials.await?);
-        let blackhole = async |drops| net.blackhole(pop, provider, drops).await;
-        let trials =
-            rounds(fixture, options, who, async || blackhole(true).await, async || blackhole(false).await);
-        report.trials(&format!("{pop} to {provider}, blackholed"), &trials.await?);
+        let mut held = hold(fixture, options, &[*number]).await?;
+        for is_silent in [false, true] {
+            let set = async |is_cut: bool| {
+                if is_silent {
+                    net.blackhole(pop, provider, is_cut).await
+                } else {
+                    net.carrier(pop, provider, !is_cut).await
+                }
+            };
+            let trials = rounds(fixture, options, who, async || set(true).await, async || set(false).await);
+            let what =
+                format!("{pop} to {provider}, {}", if is_silent { "blackholed" } else { "carrier lost" });
+            report.trials(&what, &held.during(trials).await?);
+
+            // Connections pause until the routers have noticed the cut, so only breaks count.
+            let tally = held.tally().await?;
+            report.survived(&what, &tally);
+            report.demand_move(&what, &tally);
+            held.renew(Renew::Ended).await?;
+        }
     }
     Ok(())
 }
 
 pub async fn drained(fixture: &Fixture, options: &Options, report: &mut Report) -> Result<()> {
-    for Place { number, pop, nodes, .. } in &places(fixture) {
-        let elsewhere: Vec<String> =
-            fixture.cluster().running().into_iter().filter(|name| !nodes.contains(name)).collect();
-        let (mut away, mut back): (Vec<Trial>, Vec<Trial>) = Default::default();
+    for place in &places(fixture) {
+        let Place { number, pop, nodes, .. } = place;
+        let elsewhere = place.others(fixture);
+        let (mut away, mut back) = (Vec::new(), Vec::new());
+        let (mut held_away, mut held_back) = (Tally::default(), Tally::default());
         for _ in 0..options.rounds {
-            let drain = ["drain", "--pop", "--wait", "--timeout", DRAIN_TIMEOUT];
-            let cause = fixture.starling(&nodes[0], &drain);
-            away.push(fixture.watch(nodes, Some(*number), Duration::ZERO, cause).await?);
-            let cause = fixture.starling(&nodes[0], &["undrain", "--pop"]);
-            back.push(fixture.watch(&elsewhere, Some(*number), lasts(fixture), cause).await?);
+            let mut held = hold(fixture, options, &[*number]).await?;
+            let drain = async {
+                fixture.starling(&nodes[0], &["drain", "--pop"]).await?;
+                held.until_routed_away(nodes).await?;
+                held_away.add(held.tally().await?);
+                // `--wait` also waits for the PoP's connections. The new ones are at other PoPs, and move when this one returns.
+                held.renew(Renew::All).await?;
+                fixture.starling(&nodes[0], &["drain", "--pop", "--wait", "--timeout", DRAIN_TIMEOUT]).await
+            };
+            away.push(fixture.watch(nodes, Some(*number), Duration::ZERO, drain).await?);
+
+            let undrain = fixture.starling(&nodes[0], &["undrain", "--pop"]);
+            back.push(held.during(fixture.watch(&elsewhere, Some(*number), lasts(fixture), undrain)).await?);
             fixture.wait_healthy().await?;
+            held_back.add(held.tally().await?);
         }
-
-        let what = format!("{pop} drained");
-        report.trials(&what, &away);
-        report.lossless(&what, &away);
-
-        let what = format!("{pop} and back");
-        report.trials(&what, &back);
-        // The nodes of a PoP return one after the other, and each return moves connections.
-        if options.may_stall && nodes.len() > 1 {
-            report.lossless_but_for_two_breaks(&what, &back);
-        } else {
-            report.lossless(&what, &back);
-        }
+        report.harmless(&format!("{pop} drained"), &away, &held_away);
+        report.harmless(&format!("{pop} and back"), &back, &held_back);
     }
     Ok(())
 }

@@ -10,11 +10,14 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{Anycast, BIRD_TIMEOUT, Provider, STEP, bird, config, last};
+use super::{Anycast, BIRD_TIMEOUT, Provider, STEP, bird, config, ipv6, last};
 use crate::{
     cluster::Launch,
     net::{Router, create::forwards, ip, plan::Plan},
 };
+
+/// Both addresses, the protocol and both ports, as `fib_multipath_hash_fields` has them.
+const FIVE_TUPLE: &str = "0x37";
 
 /// The namespace and interface name at both ends of the uplink from a PoP to a provider.
 pub fn veth(
@@ -28,28 +31,35 @@ pub fn veth(
 pub fn create(plan: &Plan, anycast: &Anycast, dir: &Path) -> Result<()> {
     let bird_dir = dir.join("bird");
     fs::create_dir_all(&bird_dir).with_context(|| format!("{}", bird_dir.display()))?;
+    for router in &plan.routers {
+        prepare_router(anycast, &router.namespace)?;
+    }
     for (number, (name, router, place)) in plan.places.iter().enumerate() {
         let (Some(_), IpAddr::V4(address)) = (name, place.address) else { continue };
         let (near, veth, gateway) =
             (&plan.routers[*router].namespace, format!("node{number}"), plan.gateway(*router));
         // BIRD finds direct neighbours by an interface's peer address.
         ip::batch(Some(near), &format!("address add {gateway} peer {address}/32 dev {veth}\n"), &[])?;
-        let vips: String =
-            anycast.vips().iter().map(|vip| format!("address add {vip}/32 dev lo\n")).collect();
+        if anycast.has_ipv6() {
+            ipv6::add_address(near, &veth, gateway, address)?;
+            ipv6::add_address(&place.namespace, "uplink", address, gateway)?;
+            ipv6::add_default_route(&place.namespace, address, gateway)?;
+        }
+        let vips: String = anycast.vips().iter().map(|vip| format!("address add {vip} dev lo\n")).collect();
         ip::batch(Some(&place.namespace), &vips, &[])?;
     }
     for provider in anycast.providers.iter().enumerate() {
-        stand(provider.1)?;
+        stand(anycast, provider.1)?;
         for router in plan.routers.iter().enumerate() {
             let [up, down] = veth(router, provider);
-            join((up, last(router.1.subnet, 254)), (down, provider.1.router()))?;
+            join(anycast, (up, last(router.1.subnet, 254)), (down, provider.1.router()))?;
         }
     }
     for (number, one) in anycast.providers.iter().enumerate() {
         for (further, other) in anycast.providers.iter().enumerate().skip(number + 1) {
             let near = (one.namespace.clone(), format!("peer{further}"));
             let far = (other.namespace.clone(), format!("peer{number}"));
-            join((near, one.router()), (far, other.router()))?;
+            join(anycast, (near, one.router()), (far, other.router()))?;
         }
     }
     let mut nodes: BTreeMap<usize, Vec<Ipv4Addr>> = BTreeMap::new();
@@ -69,17 +79,41 @@ pub fn create(plan: &Plan, anycast: &Anycast, dir: &Path) -> Result<()> {
     anycast.birds.values().try_for_each(|socket| answers(socket))
 }
 
+/// Lets a router forward the families of the service prefixes, and choose among equal routes by addresses and ports alone.
+fn prepare_router(anycast: &Anycast, namespace: &str) -> Result<()> {
+    let mut families = vec!["ipv4"];
+    if anycast.has_ipv6() {
+        ip::set(namespace, "ipv6/conf/all/forwarding", "1")?;
+        ipv6::enable(namespace, "lo")?;
+        families.push("ipv6");
+    }
+    // Policy 1 would reuse the random hash of the sending socket, which a veth keeps and a retransmission changes.
+    for family in families {
+        ip::set(namespace, &format!("{family}/fib_multipath_hash_fields"), FIVE_TUPLE)?;
+        ip::set(namespace, &format!("{family}/fib_multipath_hash_policy"), "3")?;
+    }
+    Ok(())
+}
+
 /// Creates the namespaces of a provider's router and clients.
-fn stand(provider: &Provider) -> Result<()> {
+fn stand(anycast: &Anycast, provider: &Provider) -> Result<()> {
     let Provider { namespace, clients, .. } = provider;
     for namespace in [namespace, clients] {
         ip::run(&["netns", "add", namespace])?;
         forwards(namespace)?;
         ip::run(&["-n", namespace, "link", "set", "lo", "up"])?;
     }
+    prepare_router(anycast, namespace)?;
     ip::run(&["-n", namespace, "address", "add", &format!("{}/32", provider.router()), "dev", "lo"])?;
     let (here, there) = ((namespace.clone(), "clients".to_owned()), (clients.clone(), "uplink".to_owned()));
-    join((here, provider.router()), (there, provider.client()))?;
+    join(anycast, (here, provider.router()), (there, provider.client()))?;
+    for vip in anycast.vip_of_each_family() {
+        ip::run(&["-n", namespace, "route", "add", "blackhole", &provider.crowd_of(vip).to_string()])?;
+    }
+    if anycast.has_ipv6() {
+        ipv6::enable(clients, "lo")?;
+        ipv6::add_default_route(clients, provider.client(), provider.router())?;
+    }
     let via = provider.router().to_string();
     ip::run(&["-n", clients, "route", "add", "default", "via", &via, "dev", "uplink"]).map(drop)
 }
@@ -87,7 +121,7 @@ fn stand(provider: &Provider) -> Result<()> {
 /// One end of a veth pair: namespace, interface name and address.
 type End = ((String, String), Ipv4Addr);
 
-fn join(one: End, other: End) -> Result<()> {
+fn join(anycast: &Anycast, one: End, other: End) -> Result<()> {
     let (near, far) = (&one.0, &other.0);
     ip::run(&[
         "-n", &near.0, "link", "add", &near.1, "type", "veth", "peer", "name", &far.1, "netns", &far.0,
@@ -95,6 +129,9 @@ fn join(one: End, other: End) -> Result<()> {
     for (((namespace, veth), own), peer) in [(&one, other.1), (&other, one.1)] {
         let commands = format!("address add {own} peer {peer}/32 dev {veth}\nlink set {veth} up\n");
         ip::batch(Some(namespace), &commands, &[])?;
+        if anycast.has_ipv6() {
+            ipv6::add_address(namespace, veth, *own, peer)?;
+        }
     }
     Ok(())
 }

@@ -14,10 +14,16 @@
 //! Nodes speak BGP to the router of their PoP, inside one AS; routers to all providers. All have BFD. A provider
 //! prefers PoPs in the order of the topology, obeys its communities (and graceful shutdown, RFC 8326) with its local
 //! preference, and prefers any PoP to its peers. Mesh traffic still uses the WAN emulator.
+//!
+//! With an IPv6 service prefix, each link above also has [IPv6 addresses](ipv6), and each BGP session carries both families.
 
 pub mod bird;
 mod config;
+pub mod counters;
 mod create;
+mod ipv6;
+mod provider;
+pub mod trace;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +34,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
@@ -84,6 +91,26 @@ impl Provider {
         last(self.subnet, 1)
     }
 
+    /// The address from which its clients reach a service address.
+    pub fn client_of(&self, vip: IpAddr) -> IpAddr {
+        match vip {
+            IpAddr::V4(_) => self.client().into(),
+            IpAddr::V6(_) => ipv6::on_link(self.client(), self.router()).into(),
+        }
+    }
+
+    /// The sources of floods towards a service address. The provider announces this range, and discards what is sent to it.
+    pub fn crowd_of(&self, vip: IpAddr) -> IpNet {
+        match vip {
+            // 100.64.0.0/10 is for the customers of providers (RFC 6598).
+            IpAddr::V4(_) => {
+                let number = self.subnet.octets()[2] - SUBNETS_FROM;
+                IpNet::new_assert(Ipv4Addr::new(100, 64 + number, 0, 0).into(), 16)
+            }
+            IpAddr::V6(_) => ipv6::spare_range(self.subnet),
+        }
+    }
+
     /// The community that lowers a route's preference. Levels start at 1.
     pub fn level(&self, level: u16) -> String {
         format!("{}:{}", self.asn, 100 + level)
@@ -132,8 +159,18 @@ impl Anycast {
     }
 
     /// The service addresses.
-    pub fn vips(&self) -> Vec<Ipv4Addr> {
+    pub fn vips(&self) -> Vec<IpAddr> {
         self.prefixes.iter().map(|prefix| prefix.vip()).collect()
+    }
+
+    /// The first service address of each family that has one.
+    pub fn vip_of_each_family(&self) -> Vec<IpAddr> {
+        let first = |is_of_family: fn(&IpAddr) -> bool| self.vips().into_iter().find(is_of_family);
+        [first(IpAddr::is_ipv4), first(IpAddr::is_ipv6)].into_iter().flatten().collect()
+    }
+
+    fn has_ipv6(&self) -> bool {
+        self.vips().iter().any(IpAddr::is_ipv6)
     }
 
     /// The BFD detection time.
@@ -162,12 +199,16 @@ impl Anycast {
             ("multiplier", BFD_MULTIPLIER.into()),
             ("stall_ms", self.bfd_ms.saturating_mul(BFD_STALL).clamp(500, 600_000).into()),
         ]);
-        let peer = table(vec![
+        let mut peer = table(vec![
             ("address", last(address, 254).to_string().into()),
             ("local", address.to_string().into()),
             ("asn", self.asn.into()),
             ("bfd", bfd.into()),
         ]);
+        if self.has_ipv6() {
+            let next_hop = ipv6::on_link(address, last(address, 254));
+            peer.insert("next_hop_v6".to_owned(), next_hop.to_string().into());
+        }
         let bgp = table(vec![
             ("asn", self.asn.into()),
             ("router_id", address.to_string().into()),
@@ -235,6 +276,12 @@ impl Anycast {
             }
         }
         Ok(None)
+    }
+
+    /// Whether the router of a PoP has any route from this node.
+    pub fn is_announcing(&self, pop: &str, node: IpAddr) -> Result<bool> {
+        let IpAddr::V4(node) = node else { bail!("{node} is not an address of this network") };
+        Ok(self.routes(pop)?.iter().any(|route| route.by == config::node(node)))
     }
 
     /// The routes that a router is missing.
