@@ -38,7 +38,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
 
 const HOST: &str = "available.test";
 /// Persistent connections per provider and address.
-const KEPT: usize = 2;
+pub(super) const KEPT: usize = 2;
 
 pub struct Fixture {
     cluster: Cluster,

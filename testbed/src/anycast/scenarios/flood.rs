@@ -9,7 +9,7 @@ use super::{AGREED, Place, places};
 use crate::{
     anycast::{
         Fixture, Report,
-        fixture::Trial,
+        fixture::{KEPT, Trial},
         flood::{self, ACK, SYN, Segment},
         report::losses,
     },
@@ -54,13 +54,22 @@ pub async fn play(fixture: &Fixture, report: &mut Report) -> Result<()> {
 
     // With 2, every handshake has a cookie, as it has while a listener's queue is full.
     flooded.namespaces.iter().try_for_each(|namespace| net::set(namespace, SYN_COOKIES, "2"))?;
+    // A restart moves persistent connections, whose packets would count as traffic that the flood has caused.
+    keep_connections(fixture, 0);
     let played = flooded.all(report).await;
     for namespace in &flooded.namespaces {
         net::set(namespace, SYN_COOKIES, "1")?;
         counters::remove(namespace)?;
     }
     flooded.restart_with(&toml::Table::new()).await?;
+    keep_connections(fixture, KEPT);
     played
+}
+
+fn keep_connections(fixture: &Fixture, count: usize) {
+    for (number, _) in fixture.providers() {
+        fixture.clients(number).ask(|workload| workload.kept = count);
+    }
 }
 
 impl Flooded<'_> {
