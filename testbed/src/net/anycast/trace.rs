@@ -1,4 +1,7 @@
 //! Asks the routers' kernels which node the packets of a connection reach now.
+//!
+//! Among equal IPv6 routes, the kernel answers by another hash than it forwards by. The PoP is then right, and the node is one of
+//! those that share the traffic.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
