@@ -194,7 +194,9 @@ INLINE bool is_banned(struct end source) {
     return map_lookup_elem(&banned, &source);
 }
 
-INLINE bool has_connection(struct __sk_buff *skb, const struct packet *packet) {
+// A socket in TIME_WAIT may be left of an earlier connection from the same port, and would swallow the packets of a moved one. But a
+// closed socket that awaits its client's FIN has that state too, so it counts for a packet that `ends` its connection.
+INLINE bool has_connection(struct __sk_buff *skb, const struct packet *packet, bool ends) {
     struct bpf_sock_tuple tuple = {};
     struct bpf_sock *socket;
     if (packet->source.ip_version == 4) {
@@ -212,7 +214,7 @@ INLINE bool has_connection(struct __sk_buff *skb, const struct packet *packet) {
     }
     if (!socket)
         return false;
-    bool is_connection = socket->state != BPF_TCP_LISTEN;
+    bool is_connection = socket->state != BPF_TCP_LISTEN && (ends || socket->state != BPF_TCP_TIME_WAIT);
     sk_release(socket);
     return is_connection;
 }
@@ -241,7 +243,7 @@ INLINE bool is_own_segment(struct __sk_buff *skb, const struct state *own, const
     struct tcphdr tcp = {};
     if (skb_load_bytes(skb, packet->payload_at, &tcp, sizeof(tcp)))
         return true;
-    if (!tcp.syn && has_connection(skb, packet))
+    if (!tcp.syn && has_connection(skb, packet, tcp.fin || tcp.rst))
         return true;
 
     __u64 hash = hash_handshake(own, packet, __builtin_bswap32(tcp.seq) + tcp.syn);
@@ -269,7 +271,9 @@ INLINE int filter(struct __sk_buff *skb, __u32 ip_at) {
             *count += 1;
         return TC_ACT_SHOT;
     }
-    if (kind != OF_ANYCAST_CONNECTION || (is_error ? has_connection(skb, &packet) : is_own_segment(skb, own, &packet)))
+    if (kind != OF_ANYCAST_CONNECTION)
+        return TC_ACT_UNSPEC;
+    if (is_error ? has_connection(skb, &packet, false) : is_own_segment(skb, own, &packet))
         return TC_ACT_UNSPEC;
     return ktime_get_ns() < own->lease_end_ns ? redirect(own->device, 0) : TC_ACT_UNSPEC;
 }

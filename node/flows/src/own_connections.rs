@@ -13,6 +13,7 @@ use socket2::{Socket, Type};
 use crate::packet::Flow;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const TCP_TIME_WAIT: u8 = 6;
 const TCP_LISTEN: u8 = 10;
 /// The lengths of `struct nlmsghdr`, and of that with `struct inet_diag_req_v2`.
 const HEADER_BYTES: usize = 16;
@@ -32,8 +33,8 @@ impl OwnConnections {
         let mut reply = [0; HEADER_BYTES + 2];
         (&self.0).read_exact(&mut reply)?;
         let is_found = u16::from_ne_bytes([reply[4], reply[5]]) == SOCK_DIAG_BY_FAMILY;
-        // Without the connection, the kernel finds the listener of its port.
-        Ok(is_found && reply[HEADER_BYTES + 1] != TCP_LISTEN)
+        // Without the connection, the kernel finds the listener of its port, or the rest of an earlier one from the same port.
+        Ok(is_found && !matches!(reply[HEADER_BYTES + 1], TCP_LISTEN | TCP_TIME_WAIT))
     }
 }
 

@@ -162,6 +162,42 @@ async fn connections_stay_with_their_node_until_it_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_connection_moves_to_a_node_that_has_closed_an_earlier_one_from_its_port() {
+    let anycast = Anycast::start(true).await;
+    for node in ["lon-1", "lon-2"] {
+        anycast.add_service_address(node).await;
+    }
+    let connect = async || {
+        let tcp = until("the client's port is free", async || {
+            let socket = inside(&anycast.client.namespace, TcpSocket::new_v4).unwrap().unwrap();
+            socket.bind((anycast.client.address, 40_000).into()).map_err(|error| error.to_string())?;
+            Ok(socket.connect(service(443)).await.unwrap())
+        });
+        anycast.ca.secure(tcp.await, HOST, "http/1.1").await.unwrap()
+    };
+    let mut earlier = connect().await;
+    earlier.write(Request::get("/").header("connection", "close").encode(HOST)).await.unwrap();
+    // The side that closes first keeps the socket in TIME_WAIT.
+    until("the node has closed", async || {
+        let closed = run_in(&anycast.client, "ss -Htn state close-wait").await;
+        if closed.is_empty() { Err(closed) } else { Ok(()) }
+    })
+    .await;
+    assert_eq!(earlier.read_to_close(1 << 20).await.statuses(), [200]);
+    drop(earlier);
+    until("the socket waits", async || {
+        let waiting = run_in(&anycast.place("lon-2"), "ss -Htn state time-wait sport = 443").await;
+        if waiting.is_empty() { Err(waiting) } else { Ok(()) }
+    })
+    .await;
+
+    anycast.route_to("lon-1");
+    let mut later = connect().await;
+    anycast.route_to("lon-2");
+    later.send(&Request::get("/")).await.unwrap().expect_status(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_mesh_without_a_secret_serves_and_says_what_is_missing() {
     let anycast = Anycast::start(false).await;
     let node = anycast.mesh.node("lon-1");
