@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     failover::Sample,
-    probe::{self, Request},
+    probe::{self, Kept, Request},
 };
 use crate::{
     chaos::clients::Clock,
@@ -212,15 +212,21 @@ async fn all(inner: &Arc<Inner>, workload: &Workload) {
     }
 }
 
-/// Uses one persistent connection, and reopens it when it breaks.
+/// Uses one persistent connection, and reopens it when it ends.
 async fn keep(inner: Arc<Inner>, to: SocketAddr, request: Arc<Request>, time_limit: Duration) {
     loop {
         if let Ok(Ok(mut stream)) = tokio::time::timeout(time_limit, probe::connect(to)).await {
             let _counted = Counted::new(&inner);
-            while probe::on(&mut stream, &request, &inner.names, time_limit).await {
-                sleep(KEPT_EVERY).await;
+            loop {
+                match probe::on(&mut stream, &request, &inner.names, time_limit).await {
+                    Kept::Open => sleep(KEPT_EVERY).await,
+                    Kept::Closed => break,
+                    Kept::Broken => {
+                        inner.resets.fetch_add(1, Relaxed);
+                        break;
+                    }
+                }
             }
-            inner.resets.fetch_add(1, Relaxed);
         }
         sleep(KEPT_PAUSE).await;
     }

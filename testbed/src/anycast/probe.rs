@@ -86,16 +86,29 @@ pub async fn connect(to: SocketAddr) -> Result<TcpStream, Error> {
     Ok(stream)
 }
 
-pub async fn on(stream: &mut TcpStream, request: &Request, names: &[String], time_limit: Duration) -> bool {
-    matches!(timeout(time_limit, exchange(stream, request, names)).await, Ok(Ok(_)))
+/// The state of a persistent connection after a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kept {
+    Open,
+    /// The response has announced the end, with `Connection: close`.
+    Closed,
+    Broken,
+}
+
+pub async fn on(stream: &mut TcpStream, request: &Request, names: &[String], time_limit: Duration) -> Kept {
+    match timeout(time_limit, exchange(stream, request, names)).await {
+        Ok(Ok(head)) if head.is_last => Kept::Closed,
+        Ok(Ok(_)) => Kept::Open,
+        _ => Kept::Broken,
+    }
 }
 
 async fn once(to: SocketAddr, request: &Request, names: &[String]) -> Result<u16, Fault> {
     let mut stream = connect(to).await.map_err(Fault::Early)?;
-    exchange(&mut stream, request, names).await
+    Ok(exchange(&mut stream, request, names).await?.node)
 }
 
-async fn exchange(stream: &mut TcpStream, request: &Request, names: &[String]) -> Result<u16, Fault> {
+async fn exchange(stream: &mut TcpStream, request: &Request, names: &[String]) -> Result<Head, Fault> {
     stream.write_all(&request.text).await.map_err(Fault::Early)?;
     let (mut bytes, mut chunk) = (Vec::with_capacity(1_024), [0; 16 << 10]);
     let head = loop {
@@ -123,7 +136,7 @@ async fn exchange(stream: &mut TcpStream, request: &Request, names: &[String]) -
         // The side that closes first keeps its port in TIME_WAIT, so the client waits for the server.
         let _ = stream.read(&mut chunk[..1]).await;
     }
-    Ok(head.node)
+    Ok(head)
 }
 
 fn is_broken(error: &Error) -> bool {
@@ -143,6 +156,7 @@ struct Head {
     node: u16,
     /// Head and body.
     whole_bytes: usize,
+    is_last: bool,
 }
 
 impl Head {
@@ -153,16 +167,18 @@ impl Head {
         if first.split(' ').nth(1) != Some("200") {
             return None;
         }
-        let (mut node, mut body) = (None, None);
+        let (mut node, mut body, mut is_last) = (None, None, false);
         for (name, value) in fields.split("\r\n").filter_map(|line| line.split_once(':')) {
             if name.eq_ignore_ascii_case("via") {
                 let by = value.rsplit([' ', ',']).next()?;
                 node = names.iter().position(|name| name == by);
             } else if name.eq_ignore_ascii_case("content-length") {
                 body = value.trim().parse::<usize>().ok();
+            } else if name.eq_ignore_ascii_case("connection") {
+                is_last = value.trim().eq_ignore_ascii_case("close");
             }
         }
-        Some(Self { node: u16::try_from(node?).ok()?, whole_bytes: bytes.len() + body? })
+        Some(Self { node: u16::try_from(node?).ok()?, whole_bytes: bytes.len() + body?, is_last })
     }
 }
 
@@ -184,7 +200,8 @@ mod tests {
     fn a_head_names_the_node_that_answered() {
         let head = |text: &str| Head::of(text.as_bytes(), &names());
         let text = "HTTP/1.1 200 OK\r\nvia: 1.1 lon-1, 1.1 ams-1\r\nContent-Length: 7\r\n\r\n";
-        assert_eq!(head(text), Some(Head { node: 1, whole_bytes: text.len() + 7 }));
+        assert_eq!(head(text), Some(Head { node: 1, whole_bytes: text.len() + 7, is_last: false }));
+        assert!(head(&text.replace("via", "Connection: close\r\nvia")).unwrap().is_last);
         assert_eq!(head(&text.replace("200", "503")), None);
         assert_eq!(head(&text.replace("ams-1", "nyc-1")), None, "nobody of ours");
         assert_eq!(head(&text.replace("Content-Length", "x")), None, "its end is not known");
