@@ -47,6 +47,8 @@ enum {
     IP_FRAGMENT_OFFSET = 0x1fff,
     IP6_FRAGMENT_OFFSET = 0xfff8,
     EXTENSION_HEADERS_MAX = 4,
+    TUPLE_BYTES_V4 = 2 * (4 + 2),
+    TUPLE_BYTES_V6 = 2 * (16 + 2),
     HANDSHAKE_SLOTS = 1 << 20,
 };
 
@@ -67,12 +69,15 @@ struct state {
     __u64 seed;
     // The filter does nothing after this time. Before Linux 6.6 it outlives a process that was killed.
     __u64 lease_end_ns;
+    __u64 has_bans;
 };
 
 struct map {
     __u32 type, key_bytes, value_bytes, entries_max, flags;
 };
 
+// One bit for each port of `listeners`. The kernel inlines a lookup in an array, while one in a trie takes several cache misses.
+struct map ports SECTION("maps") = {BPF_MAP_TYPE_ARRAY, 4, 8, (1 << 16) / 64, 0};
 // The addresses and ports on which the node listens. The value is 1 if other nodes may have connections there.
 struct map listeners SECTION("maps") = {BPF_MAP_TYPE_LPM_TRIE, sizeof(struct end), 1, 1 << 16, BPF_F_NO_PREALLOC};
 // The loader sets the number of entries. Their protocol and port are 0.
@@ -91,6 +96,7 @@ struct packet {
 };
 
 enum kind { OTHER, FOR_NODE, OF_ANYCAST_CONNECTION };
+enum socket { NONE, CLOSED, OPEN };
 
 INLINE void *first_of(struct map *map) {
     __u32 index = 0;
@@ -181,6 +187,12 @@ INLINE bool read_quoted(struct __sk_buff *skb, struct packet *error) {
     return true;
 }
 
+INLINE bool is_client_port(__be16 port) {
+    __u32 index = NETWORK_ORDER(port) / 64;
+    __u64 *bits = map_lookup_elem(&ports, &index);
+    return bits && *bits >> NETWORK_ORDER(port) % 64 & 1;
+}
+
 INLINE enum kind kind_of(const struct packet *packet) {
     __u8 *is_anycast = map_lookup_elem(&listeners, &packet->destination);
     if (!is_anycast)
@@ -194,29 +206,61 @@ INLINE bool is_banned(struct end source) {
     return map_lookup_elem(&banned, &source);
 }
 
-// A socket in TIME_WAIT may be left of an earlier connection from the same port, and would swallow the packets of a moved one. But a
-// closed socket that awaits its client's FIN has that state too, so it counts for a packet that `ends` its connection.
-INLINE bool has_connection(struct __sk_buff *skb, const struct packet *packet, bool ends) {
+INLINE enum socket look_up(struct __sk_buff *skb, void *tuple, __u32 tuple_bytes) {
+    struct bpf_sock *socket = skc_lookup_tcp(skb, tuple, tuple_bytes, BPF_F_CURRENT_NETNS, 0);
+    if (!socket)
+        return NONE;
+    __u32 tcp_state = socket->state;
+    sk_release(socket);
+    if (tcp_state == BPF_TCP_LISTEN)
+        return NONE;
+    return tcp_state == BPF_TCP_TIME_WAIT ? CLOSED : OPEN;
+}
+
+INLINE enum socket socket_of(struct __sk_buff *skb, const struct packet *packet) {
     struct bpf_sock_tuple tuple = {};
-    struct bpf_sock *socket;
     if (packet->source.ip_version == 4) {
         tuple.ipv4.saddr = packet->source.address[0];
         tuple.ipv4.daddr = packet->destination.address[0];
         tuple.ipv4.sport = packet->source.port;
         tuple.ipv4.dport = packet->destination.port;
-        socket = skc_lookup_tcp(skb, &tuple, sizeof(tuple.ipv4), BPF_F_CURRENT_NETNS, 0);
-    } else {
-        __builtin_memcpy(tuple.ipv6.saddr, packet->source.address, sizeof(tuple.ipv6.saddr));
-        __builtin_memcpy(tuple.ipv6.daddr, packet->destination.address, sizeof(tuple.ipv6.daddr));
-        tuple.ipv6.sport = packet->source.port;
-        tuple.ipv6.dport = packet->destination.port;
-        socket = skc_lookup_tcp(skb, &tuple, sizeof(tuple.ipv6), BPF_F_CURRENT_NETNS, 0);
+        return look_up(skb, &tuple, TUPLE_BYTES_V4);
     }
-    if (!socket)
+    __builtin_memcpy(tuple.ipv6.saddr, packet->source.address, sizeof(tuple.ipv6.saddr));
+    __builtin_memcpy(tuple.ipv6.daddr, packet->destination.address, sizeof(tuple.ipv6.daddr));
+    tuple.ipv6.sport = packet->source.port;
+    tuple.ipv6.dport = packet->destination.port;
+    return look_up(skb, &tuple, TUPLE_BYTES_V6);
+}
+
+// `tuple` holds the addresses and the ports of a TCP or UDP packet.
+INLINE bool are_ends_ordinary(struct __sk_buff *skb, __u8 protocol, __be16 port, void *tuple, __u32 tuple_bytes) {
+    if (protocol != IPPROTO_TCP && protocol != IPPROTO_UDP)
         return false;
-    bool is_connection = socket->state != BPF_TCP_LISTEN && (ends || socket->state != BPF_TCP_TIME_WAIT);
-    sk_release(socket);
-    return is_connection;
+    if (!is_client_port(port))
+        return true;
+    struct state *own = first_of(&state);
+    return own && !own->has_bans && (protocol == IPPROTO_UDP || look_up(skb, tuple, tuple_bytes) == OPEN);
+}
+
+// Recognises most packets that need nothing, with few calls and little stack. Without CAP_PERFMON, the kernel puts a barrier
+// against speculation behind the first write to each word of the stack. A plain IP header and the ports behind it end in the
+// tuple that a lookup takes.
+INLINE bool is_ordinary(struct __sk_buff *skb, __u32 ip_at) {
+    if (skb->protocol == NETWORK_ORDER(ETH_P_IP)) {
+        struct __attribute__((aligned(8))) {
+            struct iphdr ip;
+            __be16 ports[2];
+        } head = {};
+        return !skb_load_bytes(skb, ip_at, &head, sizeof(head)) && 4 * head.ip.ihl == sizeof(head.ip) &&
+               are_ends_ordinary(skb, head.ip.protocol, head.ports[1], &head.ip.saddr, TUPLE_BYTES_V4);
+    }
+    struct __attribute__((aligned(8))) {
+        struct ipv6hdr ip;
+        __be16 ports[2];
+    } head = {};
+    return skb->protocol == NETWORK_ORDER(ETH_P_IPV6) && !skb_load_bytes(skb, ip_at, &head, sizeof(head)) &&
+           are_ends_ordinary(skb, head.ip.nexthdr, head.ports[1], &head.ip.saddr, TUPLE_BYTES_V6);
 }
 
 INLINE __u64 mix(__u64 hash, __u32 word) {
@@ -238,12 +282,13 @@ INLINE __u64 *slot_of(__u64 hash) {
     return map_lookup_elem(&handshakes, &index);
 }
 
-// Whether a segment is for the stack: it begins a handshake, completes one that began here, or has a connection.
-INLINE bool is_own_segment(struct __sk_buff *skb, const struct state *own, const struct packet *packet) {
+// Whether a segment without an open socket is for the stack: it ends a closed one, begins a handshake, or completes one that began here.
+INLINE bool is_own_segment(struct __sk_buff *skb, const struct state *own, const struct packet *packet, enum socket socket) {
     struct tcphdr tcp = {};
     if (skb_load_bytes(skb, packet->payload_at, &tcp, sizeof(tcp)))
         return true;
-    if (!tcp.syn && has_connection(skb, packet, tcp.fin || tcp.rst))
+    // A closed socket may be left of an earlier connection from the same port, and would swallow the other packets of a moved one.
+    if (socket == CLOSED && (tcp.fin || tcp.rst))
         return true;
 
     __u64 hash = hash_handshake(own, packet, __builtin_bswap32(tcp.seq) + tcp.syn);
@@ -254,26 +299,31 @@ INLINE bool is_own_segment(struct __sk_buff *skb, const struct state *own, const
 }
 
 INLINE int filter(struct __sk_buff *skb, __u32 ip_at) {
+    if (skb->pkt_type != PACKET_HOST || is_ordinary(skb, ip_at))
+        return TC_ACT_UNSPEC;
     struct packet packet = {};
-    if (skb->pkt_type != PACKET_HOST || !read_packet(skb, ip_at, &packet))
+    if (!read_packet(skb, ip_at, &packet))
         return TC_ACT_UNSPEC;
     bool is_error = is_icmp_error(&packet);
     if (is_error && !read_quoted(skb, &packet))
         return TC_ACT_UNSPEC;
-    enum kind kind = kind_of(&packet);
     struct state *own = first_of(&state);
-    if (kind == OTHER || !own)
+    if (!own)
         return TC_ACT_UNSPEC;
 
-    if (is_banned(packet.source) && ktime_get_ns() < own->lease_end_ns) {
+    // Nearly all packets have an open socket, so the slower lookup of `kind_of` comes last.
+    if (own->has_bans && is_banned(packet.source) && kind_of(&packet) != OTHER && ktime_get_ns() < own->lease_end_ns) {
         __u64 *count = first_of(&banned_packets);
         if (count)
             *count += 1;
         return TC_ACT_SHOT;
     }
-    if (kind != OF_ANYCAST_CONNECTION)
+    if (packet.destination.protocol != IPPROTO_TCP)
         return TC_ACT_UNSPEC;
-    if (is_error ? has_connection(skb, &packet, false) : is_own_segment(skb, own, &packet))
+    enum socket socket = socket_of(skb, &packet);
+    if (socket == OPEN || kind_of(&packet) != OF_ANYCAST_CONNECTION)
+        return TC_ACT_UNSPEC;
+    if (!is_error && is_own_segment(skb, own, &packet, socket))
         return TC_ACT_UNSPEC;
     return ktime_get_ns() < own->lease_end_ns ? redirect(own->device, 0) : TC_ACT_UNSPEC;
 }

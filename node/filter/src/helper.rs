@@ -39,7 +39,12 @@ fn answer(channel: &Channel) -> Result<()> {
     while let Some((request, file)) = receive(channel)? {
         let mut reply = Reply::Done;
         match (request, file) {
-            (Request::Listener, Some(socket)) => listeners.push(listener(socket.into())?),
+            (Request::Listener, Some(socket)) => {
+                let listener = listener(socket.into())?;
+                let (Listener::Tcp(address) | Listener::Udp(address)) = listener;
+                program.add_port(address.port())?;
+                listeners.push(listener);
+            }
             (Request::Renew { prefixes }, _) => {
                 program.set_listeners(keys::of_listeners(
                     &listeners,

@@ -33,6 +33,7 @@ pub(crate) struct Program {
     ebpf: Ebpf,
     device_index: u32,
     seed: u64,
+    has_bans: bool,
     /// By the index of the interface. Dropping a link detaches the program.
     links: BTreeMap<u32, SchedClassifierLink>,
     /// The interfaces that did not take the program at the last attempt.
@@ -52,6 +53,7 @@ impl Program {
             ebpf: loader.load(OBJECT).context(REFUSED)?,
             device_index,
             seed: rand::random(),
+            has_bans: false,
             links: BTreeMap::new(),
             refusing: Vec::new(),
             listeners: BTreeMap::new(),
@@ -105,8 +107,16 @@ impl Program {
 
     pub fn renew(&mut self) -> Result<()> {
         let lease_end = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?) + LEASE;
-        let state = [self.device_index.into(), self.seed, lease_end.as_nanos() as u64];
+        let state = [self.device_index.into(), self.seed, lease_end.as_nanos() as u64, self.has_bans.into()];
         Ok(Array::try_from(self.map("state"))?.set(0, &state, 0)?)
+    }
+
+    /// The program looks only at packets for these ports.
+    pub fn add_port(&mut self, port: u16) -> Result<()> {
+        let mut ports: Array<_, u64> = self.map("ports").try_into()?;
+        let index = u32::from(port / 64);
+        let bits = ports.get(&index, 0)? | 1 << (port % 64);
+        Ok(ports.set(index, &bits, 0)?)
     }
 
     pub fn set_listeners(&mut self, wanted: BTreeMap<Key, bool>) -> Result<()> {
@@ -130,7 +140,8 @@ impl Program {
         for network in networks {
             map.insert(&Key::of_banned(*network).encode(), &1, 0).context("the kernel takes no more bans")?;
         }
-        Ok(())
+        self.has_bans = true;
+        self.renew()
     }
 
     pub fn unban(&mut self, networks: &[IpNet]) -> Result<()> {
