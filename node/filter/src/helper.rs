@@ -46,6 +46,7 @@ fn answer(channel: &Channel) -> Result<()> {
                 listeners.push(listener);
             }
             (Request::Renew { prefixes }, _) => {
+                ensure!(device.is_running().unwrap_or(false), "the TUN device has been deleted or set down");
                 program.set_listeners(keys::of_listeners(
                     &listeners,
                     &network.local_networks()?,

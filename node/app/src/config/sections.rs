@@ -211,6 +211,9 @@ impl Config {
     }
 
     fn complete_routes(&mut self, root: &Section<'_>) {
+        if let Some(Err(why)) = self.flows.drop_list.as_deref().map(starling_rules::list::check_name) {
+            root.problem("flows.drop_list", why);
+        }
         if let Some(anycast) = &mut self.anycast {
             anycast.complete(&root.at("anycast"), &self.node.region);
             self.capacity = anycast.capacity;

@@ -198,6 +198,40 @@ async fn a_connection_moves_to_a_node_that_has_closed_an_earlier_one_from_its_po
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_draining_node_asks_a_busy_client_to_reconnect_once_its_route_has_moved() {
+    let anycast = Anycast::start(true).await;
+    for node in ["lon-2", "lon-1"] {
+        anycast.add_service_address(node).await;
+    }
+    let node = anycast.mesh.node("lon-1");
+    let connect = async || {
+        let tcp = connect_from(&anycast.client, service(443)).await.unwrap();
+        anycast.ca.secure(tcp, HOST, "http/1.1").await.unwrap()
+    };
+    // An unfinished request keeps the drain from its withdrawal, which would close all connections too.
+    let (mut busy, mut unfinished) = (connect().await, connect().await);
+    unfinished.write(Request::new("POST", "/").header("content-length", "1").encode(HOST)).await.unwrap();
+    node.metric_is("starling_requests_in_flight", &[], 1.0).await;
+    let drain = ask(node, &["drain", "--force", "--token", node.token().unwrap()]).await;
+    assert_eq!(drain.code, DONE, "{drain:?}");
+
+    anycast.route_to("lon-2");
+    until("a response announces the end", async || {
+        let response = busy.send(&Request::get("/")).await.unwrap().expect_status(200);
+        if response.header("connection") == Some("close") { Ok(()) } else { Err(format!("{response:?}")) }
+    })
+    .await;
+    assert_eq!(node.admin_json("/v1/routes").await["drain_node"]["state"], "draining");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_device_is_replaced() {
+    let anycast = Anycast::start(true).await;
+    run_in(&anycast.place("lon-1"), "ip link delete starling-f0").await;
+    anycast.add_service_address("lon-1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_mesh_without_a_secret_serves_and_says_what_is_missing() {
     let anycast = Anycast::start(false).await;
     let node = anycast.mesh.node("lon-1");
