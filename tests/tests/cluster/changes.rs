@@ -193,9 +193,11 @@ async fn a_directory_is_applied_whole_and_every_change_has_its_author() {
     assert!(run(&node, &format!("services diff shop --token {ci}")).await.1.contains("the scope `admin`"));
     command(&node, &format!("purge http://new.example/a?page=2&pwd=x&page_id=0123456789abcdef&signature=0123456789abcdef --token {ci}"))
         .await;
+    command(&node, &format!("purge http://new.example/c?page=2&page_id=0123456789abcdef --token {ci}")).await;
     let recent = Request::get("/v1/mesh/purges").header("authorization", &format!("Bearer {ROOT}"));
     let recent = starling_tests::send(node.admin(), recent).await.text();
-    assert!(recent.contains("/a?page=2&pwd=...&page_id=...&signature=..."), "{recent}");
+    assert!(recent.contains("\"url new.example/a?...\""), "the log has only the hash of a secret: {recent}");
+    assert!(recent.contains("/c?page=2&page_id=...\""), "{recent}");
     let purge =
         Request::new("PURGE", "/b").host("new.example").header("authorization", &format!("Bearer {ci}"));
     node.send(purge).await.expect_status(200);
@@ -206,6 +208,7 @@ async fn a_directory_is_applied_whole_and_every_change_has_its_author() {
     let entries = entries.map(|entry| json!([entry["author"]["name"], entry["action"], entry["detail"]]));
     let expected = json!([
         ["ci", "purgeMethod", "url new.example/b"],
+        ["ci", "purge", "url new.example/c?page=2&page_id=..."],
         ["ci", "purge", "url new.example/a?page=2&pwd=...&page_id=...&signature=..."],
         ["root", "applyServices", "change, version 1"],
     ]);
