@@ -71,6 +71,8 @@ def a_copy_of_a_member_stays_out_of_the_mesh():
     copy.stop(), web.stop()
     copy.launch(), web.launch()
     copy.await_start(), web.await_start()
+    # On a busy machine no member answers in time. Both then start, and find each other through the roster.
+    until("one of them withdraws", lambda: copy.is_withdrawn() or web.is_withdrawn())
     (out,) = [machine for machine in (copy, web) if machine.is_withdrawn()]
     assert_withdrawn(out, first, web if out is copy else copy, third)
 
