@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use tokio::{
-    io::{AsyncBufReadExt, BufReader},
+    io::{AsyncBufReadExt, AsyncRead, BufReader},
     process::{Child, ChildStdin, Command},
     sync::watch,
     time::timeout,
@@ -20,6 +20,7 @@ pub struct Sidecar {
     child: Child,
     input: Option<ChildStdin>,
     printed_lines: watch::Receiver<Vec<String>>,
+    complaints: watch::Receiver<Vec<String>>,
 }
 
 impl Sidecar {
@@ -32,18 +33,20 @@ impl Sidecar {
         Self::run(command_in(namespace), arguments)
     }
 
-    fn run(mut command: Command, arguments: &[&str]) -> Self {
-        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    /// Starts a command that runs any `starling`.
+    pub fn run(mut command: Command, arguments: &[&str]) -> Self {
+        command
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
         let mut child = command.spawn().unwrap_or_else(|error| panic!("starling {arguments:?}: {error}"));
-        let (tell, printed_lines) = watch::channel(Vec::new());
         let input = child.stdin.take();
-        let mut lines = BufReader::new(child.stdout.take().expect("standard output is piped")).lines();
-        tokio::spawn(async move {
-            while let Ok(Some(line)) = lines.next_line().await {
-                tell.send_modify(|printed_lines: &mut Vec<String>| printed_lines.push(line));
-            }
-        });
-        Self { child, input, printed_lines }
+        let printed_lines = collect(child.stdout.take().expect("standard output is piped"), |_| ());
+        let complaints =
+            collect(child.stderr.take().expect("standard error is piped"), |line| eprintln!("{line}"));
+        Self { child, input, printed_lines, complaints }
     }
 
     /// The lines of its standard output so far.
@@ -56,6 +59,15 @@ impl Sidecar {
         let mut changes = self.printed_lines.clone();
         let is_there = timeout(TEST_TIMEOUT, changes.wait_for(|printed_lines| is_so(printed_lines))).await;
         assert!(matches!(is_there, Ok(Ok(_))), "never: {what}; it said {:#?}", self.printed());
+    }
+
+    /// Waits for a line of standard error that has this text.
+    pub async fn complains(&self, text: &str) {
+        let mut changes = self.complaints.clone();
+        let is_there =
+            timeout(TEST_TIMEOUT, changes.wait_for(|lines| lines.iter().any(|line| line.contains(text))))
+                .await;
+        assert!(matches!(is_there, Ok(Ok(_))), "it never said {text:?}");
     }
 
     /// Sends a signal (`TERM`, `STOP`).
@@ -77,4 +89,16 @@ impl Sidecar {
         let _ = timeout(TEST_TIMEOUT, async { while printed_lines.changed().await.is_ok() {} }).await;
         code
     }
+}
+
+fn collect(pipe: impl AsyncRead + Send + Unpin + 'static, show: fn(&str)) -> watch::Receiver<Vec<String>> {
+    let (sender, collected) = watch::channel(Vec::new());
+    let mut lines = BufReader::new(pipe).lines();
+    tokio::spawn(async move {
+        while let Ok(Some(line)) = lines.next_line().await {
+            show(&line);
+            sender.send_modify(|collected: &mut Vec<String>| collected.push(line));
+        }
+    });
+    collected
 }

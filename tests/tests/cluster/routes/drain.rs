@@ -304,7 +304,7 @@ async fn a_drain_waits_for_the_connections_that_outlive_the_routes() {
         if output.code == DONE { Ok(output) } else { Err(format!("{output:?}")) }
     })
     .await;
-    assert!(short.stderr.contains("waiting, the node has 1 client connection\n"), "{short:?}");
+    drain.complains("waiting, the node has 1 client connection").await;
     assert!(short.stderr.contains("still has 1 client connection, which a stop would break"), "{short:?}");
     assert_eq!(drain.printed(), [""; 0], "it still waits");
 
