@@ -39,6 +39,8 @@ pub(crate) struct Forwarder {
     address: SocketAddr,
     quic_ports: Vec<OwnPort>,
     nodes: Box<dyn Fn() -> Vec<Node> + Send>,
+    /// The nodes from which `peers` was made.
+    listed: Vec<Node>,
     peers: Arc<Peers>,
     device: Option<Arc<File>>,
     own_connections: OwnConnections,
@@ -55,6 +57,7 @@ impl Forwarder {
             address: parts.address,
             quic_ports: parts.quic_listeners.into_iter().map(OwnPort::new).collect::<io::Result<_>>()?,
             nodes: parts.nodes,
+            listed: Vec::new(),
             peers: Arc::default(),
             device: None,
             own_connections: OwnConnections::open()?,
@@ -99,8 +102,12 @@ impl Forwarder {
 
     /// Learns the mesh's current nodes, and pings those that get packets.
     fn follow_mesh(&mut self, now: Instant) {
-        self.peers = Arc::new(self.peers.renewed((self.nodes)(), now));
-        self.flows.0.peers.store(Arc::clone(&self.peers));
+        let nodes = (self.nodes)();
+        if nodes != self.listed || self.peers.has_expired(now) {
+            self.peers = Arc::new(self.peers.renewed(nodes.clone(), now));
+            self.flows.0.peers.store(Arc::clone(&self.peers));
+            self.listed = nodes;
+        }
         for address in std::iter::from_fn(|| self.port.next_refusal()).take(REFUSALS_MAX) {
             if let Some(peer) = self.peers.0.values().find(|peer| peer.address == address) {
                 peer.note_refusal();
@@ -113,8 +120,7 @@ impl Forwarder {
         }
         let is_due = |peer: &Peer| peer.take_ping() || (is_retry && peer.is_unreachable());
         for (node, peer) in self.peers.0.iter().filter(|(_, peer)| is_due(peer)) {
-            let ping = Message::Question { number: 0, reply_to: self.address, flows: Vec::new() };
-            let _ = self.flows.send(*node, peer.address, &ping);
+            let _ = self.flows.send(*node, peer.address, &Message::Ping { reply_to: self.address });
         }
         self.flows.0.counters.connections.set(self.search.owned_count() as u64);
     }
@@ -165,6 +171,9 @@ impl Forwarder {
                 Err(error) => tracing::debug!(%error, "the kernel's connections cannot be looked up"),
             },
             Message::Answer { number, owned } => self.search.add_answer(sender, number, owned, now),
+            Message::Ping { reply_to } => drop(self.flows.send(sender, reply_to, &Message::Pong)),
+            // Any message shows that its sender runs.
+            Message::Pong => {}
             Message::Tcp(packet) => match self.write_device(&packet) {
                 Ok(_) => counters.tcp_received.increment(),
                 Err(_) => counters.tcp_dropped.increment(),

@@ -31,8 +31,7 @@ const CODEC: Codec<{ 1 << 20 }> = Codec { version: 1, bytes_max: 128 << 10, trai
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// Asks which of these connections the recipient has. Without any, it is a ping. A node that has just started may not know
-    /// the sender's address.
+    /// Asks which of these connections the recipient has. A node that has just started may not know the sender's address.
     Question {
         number: u32,
         reply_to: SocketAddr,
@@ -52,6 +51,11 @@ pub(crate) enum Message {
         datagram: Bytes,
     },
     Piece(Piece),
+    /// Asks whether the recipient still runs.
+    Ping {
+        reply_to: SocketAddr,
+    },
+    Pong,
 }
 
 /// A part of an encoded message.
@@ -214,6 +218,8 @@ mod tests {
             Message::Tcp(bytes.clone()),
             Message::Quic { client, service, datagram: bytes.clone() },
             Message::Piece(Piece { message: 7, index: 1, count: 2, bytes }),
+            Message::Ping { reply_to: service },
+            Message::Pong,
         ];
         let datagrams = include_str!("../fixtures/datagrams-1.hex").lines();
         let opened = datagrams.map(|line| sealer("ours", RECIPIENT).open(&mut hex::decode(line).unwrap()));

@@ -37,7 +37,7 @@ impl Tag {
 }
 
 /// Another node, as the mesh knows it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Node {
     pub id: NodeId,
     /// The UDP port of its link.
@@ -50,7 +50,8 @@ pub(crate) struct Peer {
     pub id: NodeId,
     pub address: SocketAddr,
     pub is_alive: bool,
-    listed: Instant,
+    /// When the mesh has forgotten it.
+    forgotten: Option<Instant>,
     pings: Arc<Pings>,
 }
 
@@ -72,17 +73,27 @@ impl Peers {
         let mut peers = self.0.clone();
         peers.retain(|_, peer| {
             peer.is_alive = false;
-            now - peer.listed < FORMER_MEMBER_KEPT
+            peer.forgotten.get_or_insert(now);
+            !peer.has_expired(now)
         });
         for Node { id, address, is_alive } in nodes {
             let pings = self.0.get(&Tag::of(id)).map(|known| Arc::clone(&known.pings)).unwrap_or_default();
-            peers.insert(Tag::of(id), Peer { id, address, is_alive, listed: now, pings });
+            peers.insert(Tag::of(id), Peer { id, address, is_alive, forgotten: None, pings });
         }
         Self(peers)
+    }
+
+    /// Whether a renewal would drop a former member.
+    pub fn has_expired(&self, now: Instant) -> bool {
+        self.0.values().any(|peer| peer.has_expired(now))
     }
 }
 
 impl Peer {
+    fn has_expired(&self, now: Instant) -> bool {
+        self.forgotten.is_some_and(|forgotten| now - forgotten >= FORMER_MEMBER_KEPT)
+    }
+
     /// Whether its connections have ended with it. The mesh needs seconds to suspect a node of another PoP, but the machine of a
     /// killed one refuses at once.
     pub fn is_gone(&self) -> bool {
