@@ -15,7 +15,7 @@ fn main() {
 
 fn of_checkout() -> Option<String> {
     // An unpacked archive may lie inside some other repository.
-    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     watch("HEAD");
     if git(&["config", "extensions.refStorage"]).is_some_and(|format| format == "reftable") {
         watch("reftable");

@@ -56,26 +56,45 @@ pub mod acme {
 
 pub mod admin {
     pub use starling_admin::admin::{
-        ApiError, ApplyReport, AuditReport, Backup, BindError, BlackholeStatus, Blackholes, CHECK_TIMEOUT,
-        CacheStatus, CertificateSet, CertificateSource, CertificateStatus, Certificates, CheckReport,
-        CheckResult, CheckService, CheckState, Checker, Cluster, ControlError, DIAGNOSIS_TIMEOUT, Departure,
-        DepartureState, Diagnosis, DnsTargets, DrainBody, DrainState, DrainStatus, ErrorBody, Examination,
-        ExaminationRequest, Examine, ExaminedNode, Finding, FunctionChange, FunctionsReport, HostCertificate,
-        KeyOf, ListChange, ListEntries, ListsReport, MeshStatus, NodePreview, Operation, Operations,
-        OriginLoad, OriginStatus, PathStatus, PeerState, PeerStatus, PendingCertificate, PendingState,
-        PopStatus, PurgeBody, PurgePreview, REMOVE_TIMEOUT, RecordConflict, RecordKind, RecordMetrics,
-        RecordsReport, Recovery, RegionStatus, Restored, RingNode, RingReport, RoutesReport, SavedRecord,
-        ServiceDiff, ServiceHistory, ServiceKey, ServiceSet, ServiceSource, ServiceView, ServiceViews,
-        SettingChange, SettingStatus, SettingsChange, SettingsReport, Severity, StagedStatus, StoreStatus,
-        TargetUrl, TokenChange, TokenStatus, TrialRequest, WARM_PEER, WARM_TIMEOUT, WafChange, WafMatches,
-        WafReport, WafSuggestions, WarmBody, WarmResult, WhyReport, ZoneStatus, ZonesReport,
-        add_route_aliases, span, target_url, without_rules,
+        ApiError, BindError, Certificates, CheckService, Checker, Cluster, ControlError, DnsTargets,
+        Examination, ExaminationRequest, Examine, HostCertificate, KeyOf, Operation, Operations,
+        REMOVE_TIMEOUT, RecordMetrics, ServiceKey, ServiceView, ServiceViews, without_rules,
     };
     pub use starling_admin::released::{
         Admin, AdminState, Control, InviteStatus, NewInvite, PeersReport, PurgesReport, Regions, RulesReport,
         ServiceStatus, Settings, StatusReport,
     };
+    pub use starling_api::route_aliases::add_route_aliases;
+    pub use starling_api::{
+        audit::AuditReport,
+        backup::{Backup, Restored, SavedRecord},
+        certificates::{
+            CertificateSet, CertificateSource, CertificateStatus, PendingCertificate, PendingState,
+        },
+        check::{CHECK_TIMEOUT, CheckReport, CheckResult, CheckState},
+        dns::{ZoneStatus, ZonesReport},
+        doctor::{DIAGNOSIS_TIMEOUT, Diagnosis, ExaminedNode, Finding, Severity},
+        error::ErrorBody,
+        functions::{FunctionChange, FunctionsReport},
+        lists::{ListChange, ListEntries, ListsReport},
+        mesh::{PeerState, PeerStatus, RingNode, RingReport},
+        preview::{NodePreview, OriginLoad, PurgePreview},
+        purge::PurgeBody,
+        records::{RecordConflict, RecordKind, RecordsReport},
+        regions::Recovery,
+        routes::{BlackholeStatus, Blackholes, DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport},
+        services::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceSource, StagedStatus},
+        settings::{Departure, DepartureState, SettingChange, SettingStatus, SettingsChange, SettingsReport},
+        status::{CacheStatus, MeshStatus, OriginStatus, PathStatus, RegionStatus, StoreStatus},
+        tokens::{TokenChange, TokenStatus},
+        waf::{WafChange, WafMatches, WafReport, WafSuggestions},
+        warm::{WARM_PEER, WARM_TIMEOUT, WarmBody, WarmResult},
+        why::WhyReport,
+    };
+    pub use starling_cli::released::TrialRequest;
     pub use starling_cluster::purges::{Applied, PurgeReceipt, PurgeRequest, Wait};
+    pub use starling_inputs::urls::{TargetUrl, target_url};
+    pub use starling_proto::text::span;
 }
 
 pub mod analytics {

@@ -3,24 +3,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_edge::{
     Sample,
     cookies::{CookieSource, MALFORMED, SetCookies},
 };
 
+use starling_api::analytics::{SET_COOKIE_DAYS, TopCookie, TopLists};
 use starling_proto::cache::cookies::is_harmless;
 
 use super::{
-    Analytics, Filter, Request, TopReport, Window,
+    Analytics, Filter, Request, Window,
     places::TopAndPlaces,
     query::{Scan, Summary},
     top::Sketch,
 };
 
-/// The origin counts as the source of a cookie that it has set within so many days.
-pub const SET_COOKIE_DAYS: u64 = 30;
 /// An origin may invent a name for each login, which must leave room for other services.
 const NAMES_PER_SERVICE_MAX: usize = 100;
 const NAMES_MAX: usize = 2_000;
@@ -33,29 +31,6 @@ pub(super) struct Cookies {
     set: BTreeMap<String, BTreeSet<String>>,
     /// The services whose further names found no room in `set`.
     incomplete: BTreeSet<String>,
-}
-
-/// The top lists of a time range.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct TopLists {
-    #[serde(flatten)]
-    pub report: TopReport,
-    /// The cookies that kept the most requests from a hit.
-    #[serde(default)]
-    #[schemars(!default)]
-    pub cookies: Vec<TopCookie>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct TopCookie {
-    pub service: String,
-    /// The first 64 bytes of its name.
-    pub name: String,
-    /// An estimate. A request counts for each of its cookies.
-    pub requests: u64,
-    /// Whether the origin has set it in the last 30 days; null if that is not known.
-    pub set_by_origin: Option<bool>,
-    pub remedy: String,
 }
 
 /// What the mesh has seen origins set.

@@ -24,6 +24,13 @@ pub mod usage;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+pub use starling_api::{
+    analytics::{
+        ContentFigures, Coverage, Figures, Group, MissReason, SET_COOKIE_DAYS, Timing, TimingGroup,
+        TimingsReport, TopCookie, TopLists, TopPlace, TopReport, TopUrl, TrafficReport,
+    },
+    mesh::Missing,
+};
 use starling_base::{clock::Clock, tasks::spawn_blocking};
 use starling_edge::Edge;
 pub use starling_link::rpc::EARLIER_RELEASE;
@@ -42,18 +49,7 @@ use self::{
     replication::Replicas,
     usage::{Accounts, Meter, Month},
 };
-pub use self::{
-    cookies::{OriginCookies, SET_COOKIE_DAYS, TopCookie, TopLists},
-    peers::Peers,
-    purges::RecentPurge,
-    query::Filter,
-    report::{
-        ContentFigures, Coverage, Figures, Group, MissReason, Missing, TopPlace, TopReport, TopUrl,
-        TrafficReport,
-    },
-    table::Window,
-    timings::{Timing, TimingGroup, TimingsReport},
-};
+pub use self::{cookies::OriginCookies, peers::Peers, purges::RecentPurge, query::Filter, table::Window};
 
 /// Time for one use of the database, with the wait for its turn.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(4);

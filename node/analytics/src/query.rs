@@ -11,13 +11,17 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use starling_api::{
+    analytics::{Coverage, TopReport, TrafficReport},
+    mesh::Missing,
+};
 use starling_proto::{NodeId, members::Status};
 
 use super::{
     Analytics, DATABASE_TIMEOUT, Error, Request, blocking, codec,
     counts::{Block, ByService, Counts, column},
     database::{Database, Source},
-    report::{Coverage, Missing, TopReport, TrafficReport},
+    report,
     table::Window,
     top::Top,
 };
@@ -80,7 +84,7 @@ impl Analytics {
     pub async fn traffic(&self, window: Window, filter: Filter) -> TrafficReport {
         let now_ms = self.0.clock.now_ms();
         let (summaries, coverage) = self.gather(window, filter, Request::Traffic).await;
-        TrafficReport::new(window, now_ms, summaries, coverage)
+        report::traffic(window, now_ms, summaries, coverage)
     }
 
     /// The top lists of the mesh, with up to `limit` rows each.
@@ -91,7 +95,7 @@ impl Analytics {
             self.gather(window, filter.clone(), Request::Places),
             self.gather(window, filter, Request::Reasons)
         );
-        TopReport::new(window, limit, summaries, places, reasons, coverage)
+        report::top(window, limit, summaries, places, reasons, coverage)
     }
 
     pub(super) async fn gather<S: Summary>(

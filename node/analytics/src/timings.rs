@@ -3,13 +3,13 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use futures_util::future::BoxFuture;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::analytics::{Timing, TimingGroup, TimingsReport};
 use starling_proto::{NodeId, members::Status};
 use starling_rum::{CDN, Measured, Percentiles, Series, Timings};
 
 use super::{
-    Analytics, Coverage, Error, Filter, Request, Window,
+    Analytics, Error, Filter, Request, Window,
     places::TopAndPlaces,
     query::{Scan, Summary},
 };
@@ -20,43 +20,6 @@ const SERIES_MAX: usize = 4 * Timings::SERIES_MAX;
 const SPEEDS_WINDOW_S: u64 = 300;
 /// Speeds are gathered at most this often, however many nodes need them.
 const SPEEDS_KEPT_MS: u64 = 2_000;
-
-/// What visitors experienced in a time range.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Timings")]
-pub struct TimingsReport {
-    /// The start, in Unix seconds.
-    pub from: u64,
-    /// The end.
-    pub to: u64,
-    /// By service, those with the most samples first.
-    pub services: Vec<TimingGroup>,
-    /// By the `region/pop` that received the beacon.
-    pub pops: Vec<TimingGroup>,
-    /// By country.
-    pub countries: Vec<TimingGroup>,
-    /// By network, such as `AS64500`.
-    pub networks: Vec<TimingGroup>,
-    /// Which nodes are counted.
-    pub coverage: Coverage,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct TimingGroup {
-    pub name: String,
-    /// By `ttfb`, `fcp`, `lcp`, `inp`, `cls`, or `cdn.` and the name of a CDN.
-    pub metrics: BTreeMap<String, Timing>,
-}
-
-/// Percentiles in milliseconds; those of `cls` are in thousandths.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Timing {
-    /// The values that browsers reported.
-    pub samples: u64,
-    pub p50: u32,
-    pub p75: u32,
-    pub p95: u32,
-}
 
 /// The times of CDNs, by the start of their interval.
 #[derive(Default, Serialize, Deserialize)]

@@ -13,8 +13,9 @@ use std::{
     sync::Arc,
 };
 
-use starling_admin::admin::{Examine, Finding};
+use starling_admin::admin::Examine;
 use starling_anycast::{self as anycast, dns};
+use starling_api::doctor::Finding;
 use starling_base::{clock::Clock, identity::NodeSettings};
 use starling_link::Link;
 use starling_proto::settings::{

@@ -4,9 +4,10 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method, Version, header};
 use http_body_util::{BodyExt, Empty};
-use starling_admin::admin::{TargetUrl, WARM_PEER, WarmResult};
+use starling_api::warm::{WARM_PEER, WarmResult};
 use starling_base::handler::{ClientHead, ClientRequest, ConnectionOptions, Scheme};
 use starling_edge::Edge;
+use starling_inputs::urls::TargetUrl;
 use starling_proto::cache::fields;
 use tokio::sync::mpsc;
 

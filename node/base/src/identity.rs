@@ -4,14 +4,14 @@
 //! supplies the ticket as a one-line file. In an open mesh the node creates an unsigned one.
 
 use std::{
-    fs::{self, OpenOptions},
-    io::{self, Write as _},
+    fs, io,
     net::{IpAddr, Ipv4Addr},
-    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
 
 use libp2p_identity::Keypair;
+pub use starling_portable::private_file::{replace_secret, write_secret};
 use starling_proto::{
     NodeId, UnixMs,
     ticket::{Admission, Claim, Ticket, TicketError},
@@ -200,43 +200,6 @@ pub fn make_key(path: &Path) -> Result<Keypair, IdentityError> {
         .and_then(|()| write_secret(path, &format!("{}\n", hex(seed.as_ref()))))
         .map_err(|source| IdentityError::Write { path: path.to_owned(), source })?;
     Ok(keypair)
-}
-
-/// Atomically writes a file that only its owner can read. Fails if the file exists.
-pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
-    let beside = write_beside(path, text)?;
-    let linked = fs::hard_link(&beside, path);
-    fs::remove_file(&beside)?;
-    linked?;
-    sync_directory_of(path)
-}
-
-/// Like [`write_secret`], but atomically replaces an existing file.
-pub fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
-    fs::rename(write_beside(path, text)?, path)?;
-    sync_directory_of(path)
-}
-
-fn write_beside(path: &Path, text: &str) -> io::Result<PathBuf> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    let beside = path.with_file_name(name);
-    // An interrupted start may have left the temporary file.
-    match fs::remove_file(&beside) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    Ok(beside)
-}
-
-fn sync_directory_of(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(dir) if !dir.as_os_str().is_empty() => fs::File::open(dir)?.sync_all(),
-        _ => Ok(()),
-    }
 }
 
 fn read_ticket(path: &Path) -> Result<Ticket, IdentityError> {

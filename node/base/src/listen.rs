@@ -13,6 +13,7 @@ use std::{
 };
 
 use socket2::{Domain, Protocol, Socket, Type};
+pub use starling_portable::peer_tls::RECORD_BYTES as TLS_RECORD_BYTES;
 use tokio::net::TcpListener;
 
 pub use self::{
@@ -22,10 +23,6 @@ pub use self::{
     overlap::Overlap,
     rate_limiter::{Rate, RateLimiter},
 };
-
-/// The length of a full TLS record, with its header. It is no multiple of a page: AMD processors copy twenty times slower if
-/// the target lies a few bytes further into its page than the source, as every record of a page-aligned body would.
-pub const TLS_RECORD_BYTES: usize = (16 << 10) - 64;
 
 /// Buffers of a UDP socket for QUIC, where the system allows.
 pub const QUIC_BYTES: usize = 4 << 20;

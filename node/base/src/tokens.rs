@@ -15,6 +15,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use http::{HeaderMap, header::AUTHORIZATION};
 use starling_proto::UnixMs;
+pub use starling_proto::session::{SESSION_SEPARATOR, person_of};
 
 pub use self::{
     author::{Author, AuthorError},
@@ -30,9 +31,6 @@ use crate::{
 /// A request with an issued token waits this long for its node to catch up with the mesh. It outlasts the 10 seconds for which
 /// a starting node looks for peers, after which one that has found none goes by what it last knew (guarantee P4).
 pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(12);
-
-/// A session is the token `PERSON~NUMBER`. The name of no other token has this character.
-pub const SESSION_SEPARATOR: char = '~';
 
 /// One token, as its operator set it.
 #[derive(Clone, Debug)]
@@ -245,11 +243,6 @@ impl Token {
     pub fn covers(&self, service: &str) -> bool {
         self.services.as_ref().is_none_or(|services| services.iter().any(|name| name == service))
     }
-}
-
-/// The person, if the token of this name is a session.
-pub fn person_of(name: &str) -> Option<&str> {
-    name.split_once(SESSION_SEPARATOR).map(|(person, _)| person)
 }
 
 /// RFC 6750 section 2.1; the scheme's name is not case-sensitive (RFC 9110 section 11.1).

@@ -13,7 +13,9 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use starling_api::buckets::inventory::Tree;
 use starling_base::tokens::Author;
+use starling_inputs::site::pushed;
 use starling_proto::purge::{Change, EntryId, Mode, Purge, Selector};
 use tokio::{
     sync::oneshot,
@@ -27,10 +29,9 @@ use super::{
     head::{Head, Space},
     home::MOVE_AFTER,
     merge::Source,
-    rules,
     share::Charge,
     site,
-    tree::{Edits, Tree},
+    tree::Edits,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -285,7 +286,9 @@ impl Bucket {
         // Responses from before the first release may have no tags, and a former home may have served other files.
         let is_tagged = (old.current != 0 || before == after) && old.home == new.home && !has_merged;
         let selectors = match self.changed_keys(before, after, Purge::SELECTORS_MAX - 1).await {
-            Ok(Some(keys)) if is_tagged && !keys.iter().any(|key| rules::FILES.contains(&key.as_str())) => {
+            Ok(Some(keys))
+                if is_tagged && !keys.iter().any(|key| pushed::RULE_FILES.contains(&key.as_str())) =>
+            {
                 let previous =
                     (old.previous_tree() != new.previous_tree()).then(|| site::PREVIOUS_TAG.to_owned());
                 keys.iter().map(|key| site::tag(key)).chain(previous).map(Selector::Tag).collect()

@@ -11,7 +11,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use starling_api::buckets::file::{BLOCKS_MAX, Content, Layout, check_file_length, too_large};
 
 use super::{
     BLOCK_BYTES, BlockId, Bucket, BucketError,
@@ -21,9 +21,6 @@ use super::{
     service_of,
 };
 
-/// The list of a file's blocks must fit into one block.
-const BLOCKS_MAX: usize = 65_536;
-const FILE_BYTES_MAX: u64 = BLOCKS_MAX as u64 * BLOCK_BYTES as u64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A client that trickles must not hold a buffer for longer.
 const FILL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -33,40 +30,18 @@ const BUFFER_TIMEOUT: Duration = Duration::from_secs(60);
 pub type ByteStream = BoxStream<'static, Result<Bytes, BucketError>>;
 type Upload<'a> = BoxStream<'a, Result<Bytes, BucketError>>;
 
-/// The bytes of a file. It has a meaning only in the bucket that it came from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Content {
-    pub bytes: u64,
-    pub(super) layout: Layout,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum Layout {
-    Empty,
-    /// The one data block.
-    Block(BlockId),
-    /// An index block that lists the data blocks.
-    List(BlockId),
-}
-
-impl Content {
-    /// The content that consists of these blocks, and the list that must be stored for it.
-    pub(super) fn of(blocks: &[BlockId]) -> Result<(Self, Option<Block>), BucketError> {
-        let (layout, list) = match blocks {
-            [] => (Layout::Empty, None),
-            [only] => (Layout::Block(*only), None),
-            _ if blocks.len() > BLOCKS_MAX => return Err(too_large()),
-            _ => {
-                let list = Block::new(codec::encode(&blocks));
-                (Layout::List(list.id), Some(list))
-            }
-        };
-        Ok((Self { bytes: blocks.iter().map(BlockId::bytes).sum(), layout }, list))
-    }
-
-    pub(super) fn hash(&self) -> blake3::Hash {
-        blake3::hash(&codec::encode(self))
-    }
+/// The content that consists of these blocks, and the list that must be stored for it.
+pub(super) fn content_of(blocks: &[BlockId]) -> Result<(Content, Option<Block>), BucketError> {
+    let (layout, list) = match blocks {
+        [] => (Layout::Empty, None),
+        [only] => (Layout::Block(*only), None),
+        _ if blocks.len() > BLOCKS_MAX => return Err(too_large()),
+        _ => {
+            let list = Block::new(codec::encode(&blocks));
+            (Layout::List(list.id), Some(list))
+        }
+    };
+    Ok((Content { bytes: blocks.iter().map(BlockId::bytes).sum(), layout }, list))
 }
 
 impl Bucket {
@@ -186,7 +161,7 @@ impl Bucket {
     }
 
     pub(super) async fn assemble(&self, blocks: &[BlockId]) -> Result<Content, BucketError> {
-        let (content, list) = Content::of(blocks)?;
+        let (content, list) = content_of(blocks)?;
         if let Some(list) = list {
             self.store(list, Kind::Index).await?;
         }
@@ -243,13 +218,4 @@ fn watched<'a, E: Display>(body: impl Stream<Item = Result<Bytes, E>> + Send + '
 async fn in_time<T>(filling: impl Future<Output = Result<T, BucketError>>) -> Result<T, BucketError> {
     let filled = tokio::time::timeout(FILL_TIMEOUT, filling).await;
     filled.map_err(|_| BucketError::Body(format!("a block took more than {FILL_TIMEOUT:?} to arrive")))?
-}
-
-/// Refuses a file of this length before it is read.
-pub fn check_file_length(bytes: u64) -> Result<(), BucketError> {
-    if bytes > FILE_BYTES_MAX { Err(too_large()) } else { Ok(()) }
-}
-
-fn too_large() -> BucketError {
-    BucketError::TooLarge(format!("a file may have {} GiB, in {BLOCKS_MAX} blocks", FILE_BYTES_MAX >> 30))
 }

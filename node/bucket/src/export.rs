@@ -1,42 +1,17 @@
 //! A whole bucket in a backup: its head, and the blocks that the head names.
 
-use std::io;
-
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::buckets::inventory::{Inventory, Tree};
 
 use super::{
-    BlockId, Bucket, BucketError, Condition, Receipt, codec,
+    BlockId, Bucket, BucketError, Condition, Receipt,
     commit::Operation,
     head::{Head, Space},
-    tree::{Child, Entry, Tree},
 };
 
 /// Files that are restored at a time. The leader commits them together.
 const RESTORING_MAX: usize = 32;
-
-/// All that the kept releases of a bucket consist of.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Inventory {
-    /// An opaque text that names the releases.
-    pub head: String,
-    pub blocks: Vec<BlockId>,
-}
-
-impl Inventory {
-    /// The keys of the release that was served, from the blocks that `read` returns.
-    pub fn keys(&self, read: impl Fn(BlockId) -> io::Result<Vec<u8>>) -> io::Result<Vec<String>> {
-        let (head, mut keys) = (Head::parse(&self.head).map_err(io::Error::other)?, Vec::new());
-        let Some(root) = head.tree(Space::Live).root else { return Ok(keys) };
-        for child in codec::decode::<Vec<Child>>(&read(root)?).map_err(io::Error::other)? {
-            let leaf: Vec<Entry> = codec::decode(&read(child.id)?).map_err(io::Error::other)?;
-            keys.extend(leaf.into_iter().map(|(key, _)| key));
-        }
-        Ok(keys)
-    }
-}
 
 impl Bucket {
     /// Unfinished uploads are left out.

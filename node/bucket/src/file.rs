@@ -1,38 +1,7 @@
-//! The index entry of one key.
+//! The conditions of writes, and what the key of a file says about it.
 
-use http::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
-
-use super::{BucketError, Content};
-
-const KEY_BYTES_MAX: usize = 1024;
-const HEADER_BYTES_MAX: usize = 8 << 10;
-
-/// Fields of the connection, and those that follow from the content.
-const RESERVED: [&str; 10] = [
-    "accept-ranges",
-    "connection",
-    "content-length",
-    "content-range",
-    "etag",
-    "keep-alive",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
-
-/// A file of a bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct File {
-    pub content: Content,
-    /// Its entity tag, without quotes.
-    pub etag: String,
-    /// When it was written, in milliseconds since the Unix epoch.
-    pub modified_ms: u64,
-    /// Its header fields, with names in lower case.
-    pub headers: Vec<(String, String)>,
-}
+use starling_api::buckets::file::File;
 
 /// The precondition of a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,38 +11,6 @@ pub enum Condition {
     Absent,
     /// The key has a file with this entity tag, or with any for `*`.
     Matches(String),
-}
-
-impl File {
-    /// A file without header fields. The suffix of its entity tag tells S3 clients that the tag is no MD5.
-    pub fn new(content: Content) -> Self {
-        Self {
-            content,
-            etag: format!("{}-1", &content.hash().to_hex()[..32]),
-            modified_ms: 0,
-            headers: Vec::new(),
-        }
-    }
-
-    /// Whether a visitor gets the same response from both.
-    pub(super) fn serves_as(&self, other: &Self) -> bool {
-        (self.content, &self.etag, &self.headers) == (other.content, &other.etag, &other.headers)
-    }
-
-    pub(super) fn text_bytes(&self) -> usize {
-        self.etag.len() + self.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
-    }
-
-    pub(super) fn check(&self) -> Result<(), BucketError> {
-        if self.text_bytes() > HEADER_BYTES_MAX {
-            let message = format!("the header fields of a file may have {HEADER_BYTES_MAX} bytes");
-            return Err(BucketError::TooLarge(message));
-        }
-        self.headers
-            .iter()
-            .try_for_each(|(name, value)| field(name, value).map(drop))
-            .map_err(BucketError::Invalid)
-    }
 }
 
 impl Condition {
@@ -117,26 +54,4 @@ pub fn is_asset(key: &str) -> bool {
         "html" | "htm" => false,
         _ => stem.split(['-', '.', '_']).any(is_fingerprint),
     }
-}
-
-/// Whether a file may have this key. A key is never used as a path on a node's disk.
-pub fn check_key(key: &str) -> Result<(), BucketError> {
-    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
-        return Ok(());
-    }
-    Err(BucketError::Invalid(format!(
-        "a path has 1 to {KEY_BYTES_MAX} bytes, but `{key:.64}` has {}",
-        key.len()
-    )))
-}
-
-/// A header field that the owner of a bucket may set.
-pub(super) fn field(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> {
-    let name: HeaderName = name.parse().map_err(|_| format!("{name:?} is not the name of a header field"))?;
-    if RESERVED.contains(&name.as_str()) {
-        return Err(format!("the node sets `{name}` itself"));
-    }
-    let value = HeaderValue::from_bytes(value.as_bytes())
-        .map_err(|_| format!("the value of `{name}` has a control character"))?;
-    Ok((name, value))
 }

@@ -2,8 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::buckets::{Receipt, file::Layout, inventory::Tree};
 use tokio::time::Instant;
 
 use super::{
@@ -11,11 +10,9 @@ use super::{
     block::Kind,
     check_key,
     commit::{Committed, Operation},
-    content::Layout,
     head::{Head, Space},
     replicas::Durability,
     share::Charge,
-    tree::Tree,
 };
 
 /// The keys of one deletion must fit into a request between nodes.
@@ -29,39 +26,6 @@ pub struct Bucket {
     pub(super) settings: BucketSettings,
     pub(super) space: Space,
     pub(super) charge: Charge,
-}
-
-/// The answer to a write: where its bytes are, and which nodes serve it.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "BucketReceipt")]
-pub struct Receipt {
-    /// The log entry, `region/epoch/index`.
-    pub id: String,
-    /// The release that is served after it; 0 if there is none.
-    pub release: u64,
-    /// Every block is on the disks of at least this many nodes; 0 if the write has no bytes.
-    pub copies: usize,
-    /// Every block is in at least this many PoPs.
-    pub pops: usize,
-    /// The nodes that confirmed blocks.
-    pub stored_on: Vec<Holder>,
-    /// Whether all live nodes have applied the entry.
-    pub complete: bool,
-    /// The nodes that have.
-    pub applied: Vec<String>,
-    /// The live nodes that have not.
-    pub missing: Vec<String>,
-}
-
-/// A node that has blocks of a write on its disk.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Holder {
-    /// Its name.
-    pub node: String,
-    /// Its PoP.
-    pub pop: String,
-    /// The length of those blocks.
-    pub bytes: u64,
 }
 
 /// How far a log entry has spread; see the same fields of [`Receipt`].

@@ -5,15 +5,15 @@
 //! ignored: a compare-and-swap. That needs one log, which is why a bucket has a home region.
 
 use serde::{Deserialize, Serialize};
+use starling_api::buckets::inventory::{HEAD_FORMAT, Tree};
 use starling_proto::{
     NodeId,
     purge::{Catalog, Hlc, Record},
 };
 
-use super::{BucketError, codec, lineage::Lineage, tree::Tree};
+use super::{BucketError, codec, lineage::Lineage};
 
 pub(super) const KIND: &str = Record::BUCKET;
-const FORMAT: u32 = 1;
 const COMMITS_KEPT: usize = 8;
 const CONFLICTS_KEPT: usize = 5;
 /// A new home skips this many generations, so that its heads win over those that the old home still writes.
@@ -82,7 +82,7 @@ impl Head {
         let seconds = (now_ms / 1_000).min(u32::MAX.into());
         let history =
             0xfff << 52 | u64::from(is_alone) << 51 | seconds << 19 | rand::random_range(0..1 << 19);
-        Self { format: FORMAT, history, home: home.to_owned(), ..Self::default() }
+        Self { format: HEAD_FORMAT, history, home: home.to_owned(), ..Self::default() }
     }
 
     pub fn of(catalog: &Catalog, bucket: &str) -> Result<Option<Self>, BucketError> {
@@ -92,7 +92,7 @@ impl Head {
     pub fn parse(text: &str) -> Result<Self, BucketError> {
         serde_json::from_str::<Self>(text)
             .ok()
-            .filter(|head| head.format == FORMAT)
+            .filter(|head| head.format == HEAD_FORMAT)
             .ok_or_else(codec::too_new)
     }
 

@@ -13,7 +13,7 @@
 //! | file | what it holds |
 //! | --- | --- |
 //! | `handle`, `releases` | [`Bucket`]: the operations on files and on releases |
-//! | `block`, `file`, `head`, `codec` | what is stored, and its encoding |
+//! | `block`, `file`, `head` | what is stored; `starling_api::buckets` has the encoding of the index |
 //! | `content` | files as sequences of blocks: uploads and reads |
 //! | `tree` | the copy-on-write index |
 //! | `package` | a tree of files within one file |
@@ -27,17 +27,15 @@
 //! | `problems` | lost blocks and conflicts, for the status |
 //! | `repair` | re-replication and garbage collection |
 //! | `handover`, `export` | the blocks of a node that is taken away; a whole bucket in a backup |
-//! | `site`, `rules`, `rule_syntax` | a bucket as a web site; `_redirects` and `_headers` |
+//! | `site` | a bucket as a web site |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod backup;
 mod block;
-mod codec;
 mod commit;
 mod content;
 mod disk;
-mod error;
 mod export;
 mod file;
 mod handle;
@@ -54,8 +52,6 @@ mod releases;
 mod repair;
 mod replicas;
 mod rpc;
-pub mod rule_syntax;
-mod rules;
 mod settings;
 mod share;
 mod site;
@@ -72,7 +68,17 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use starling_api::buckets::codec;
+pub use starling_api::buckets::{
+    Changes, Copies, FUNCTIONS_SUFFIX, Holder, MESSAGE_BYTES_MAX, Manifest, ManifestFile, PACKAGE_FILES_MAX,
+    RELEASE_FILES_MAX, Receipt, ReleaseInfo, Released, Summary,
+    block::{BLOCK_BYTES, BlockId},
+    error::BucketError,
+    file::{Content, File, check_file_length, check_key},
+    inventory::Inventory,
+};
 use starling_base::{clock::Clock, tasks::Tasks, trust::Trust};
+pub use starling_inputs::site::pushed::{RULE_FILES, check_rules};
 use starling_link::Link;
 use starling_proto::{
     NodeId,
@@ -84,28 +90,17 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::{
-    block::{BLOCK_BYTES, BlockId},
-    content::{ByteStream, Content, check_file_length},
-    error::BucketError,
-    export::Inventory,
-    file::{Condition, File, check_key, content_type, is_asset},
-    handle::{Bucket, Holder, Progress, Receipt},
+    content::ByteStream,
+    file::{Condition, content_type, is_asset},
+    handle::{Bucket, Progress},
     handover::HAND_OVER_TIMEOUT,
-    package::{PACKAGE_FILES_MAX, Package},
+    package::Package,
     placement::Member,
-    releases::{
-        Changes, MESSAGE_BYTES_MAX, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary,
-    },
-    repair::Copies,
-    rules::{FILES as RULE_FILES, check_rules},
     settings::{BucketSettings, Settings},
     share::{service_of, stored_bytes},
     site::{Lookup, SiteRequest, SiteResponse},
 };
 use self::{disk::Disk, placement::Topology};
-
-/// Ends the name of the bucket that has the code and the keys of a service's functions.
-pub const FUNCTIONS_SUFFIX: &str = "+functions";
 
 /// Requests wait this long for a node that has started, or returned, to catch up with the logs.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,11 +3,13 @@
 //! Single files merge by name. A pushed release is one unit, so that a site never becomes a mixture. Where both heads
 //! changed the same unit, the later change is served and the other stays in a release of its own. A write wins over a deletion.
 
+use starling_api::buckets::inventory::Tree;
+
 use super::{
     Bucket, BucketError, File,
     head::{Conflict, Head, Space},
     lineage::Unseen,
-    tree::{Edits, Tree},
+    tree::Edits,
 };
 
 /// A conflict names at most this many keys.

@@ -2,6 +2,10 @@
 //!
 //! That file consists of all blocks of the tree. Repair, collection and backups therefore treat a package like any other file.
 
+use starling_api::buckets::{
+    PACKAGE_FILES_MAX,
+    inventory::{Child, Tree},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -9,11 +13,7 @@ use super::{
     block::{Block, Kind},
     codec,
     releases::entries,
-    tree::{Child, Tree},
 };
-
-/// With their index they must fit into the blocks of one file.
-pub const PACKAGE_FILES_MAX: usize = 50_000;
 
 /// An opened package.
 pub struct Package {

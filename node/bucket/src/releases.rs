@@ -2,97 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::buckets::{
+    Changes, MESSAGE_BYTES_MAX, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary,
+    inventory::Tree,
+};
 use starling_base::access_log::timestamp;
 
 use super::{
-    BlockId, Bucket, BucketError, Content, File, RULE_FILES, Receipt,
+    BlockId, Bucket, BucketError, File, RULE_FILES, Receipt,
     block::{Block, Kind},
     check_key,
     commit::Operation,
+    content::content_of,
     rpc::IDS_MAX,
     share::Charge,
-    tree::{Edits, Tree},
+    tree::Edits,
 };
-
-/// The number of files in one manifest.
-pub const RELEASE_FILES_MAX: usize = 250_000;
-/// The length of a release's message, which is one line.
-pub const MESSAGE_BYTES_MAX: usize = 200;
-
-/// All files of a release.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Manifest {
-    /// The files, in any order.
-    pub files: Vec<ManifestFile>,
-    /// A note for the list of releases.
-    #[serde(default)]
-    pub message: String,
-    /// Only report what would change.
-    #[serde(default)]
-    pub dry_run: bool,
-}
-
-/// One file of a [`Manifest`].
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ManifestFile {
-    /// Its key.
-    pub path: String,
-    /// Its bytes.
-    pub blocks: Vec<BlockId>,
-}
-
-/// How a release differs from the one that was served before it.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Changes {
-    /// The paths that are new.
-    pub added: Vec<String>,
-    /// The paths whose files differ.
-    pub changed: Vec<String>,
-    /// The paths that are gone.
-    pub removed: Vec<String>,
-}
-
-/// The answer to a [`Manifest`].
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Released {
-    /// What it changes.
-    #[serde(flatten)]
-    pub changes: Changes,
-    /// A dry run has none.
-    #[serde(flatten)]
-    pub receipt: Option<Receipt>,
-}
-
-/// The releases of a bucket.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Releases")]
-pub struct Summary {
-    /// The region that orders its writes; none before the first.
-    pub home: Option<String>,
-    /// The newest first.
-    pub releases: Vec<ReleaseInfo>,
-}
-
-/// One line of a [`Summary`].
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ReleaseInfo {
-    /// Its number.
-    pub release: u64,
-    /// Whether it is served.
-    pub current: bool,
-    /// RFC 3339, UTC.
-    pub created_at: String,
-    /// The number of its files.
-    pub files: u64,
-    /// Their length.
-    pub bytes: u64,
-    /// The note that it was given.
-    pub message: String,
-}
 
 impl Bucket {
     /// The releases that are kept.
@@ -220,7 +145,7 @@ pub(super) async fn entries(
         if path.starts_with('/') || new.contains_key(&path) {
             return Err(BucketError::Invalid(format!("the path {path:?} begins with `/` or is named twice")));
         }
-        let (content, list) = Content::of(&blocks)?;
+        let (content, list) = content_of(&blocks)?;
         new.insert(path, Some(File { modified_ms, ..File::new(content) }));
         data.extend(blocks);
         lists.extend(list);

@@ -11,15 +11,16 @@ use std::{
 };
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use starling_base::{clock::next_tick, shares::is_nearly_used, tasks::Tasks};
+use starling_api::{
+    buckets::{Copies, file::Layout},
+    shares::is_nearly_used,
+};
+use starling_base::{clock::next_tick, tasks::Tasks};
 use tokio::time::Instant;
 
 use super::{
     BlockId, Bucket, BucketError, Buckets,
     block::Kind,
-    content::Layout,
     head::{Head, Space},
     placement::Topology,
     replicas::{COPYING_MAX, Located},
@@ -38,19 +39,6 @@ const AUDITORS_MAX: usize = 8;
 /// Every node keeps a copy of the code and the keys of a service's functions while they are no larger than this.
 const MIRRORED_BYTES_MAX: u64 = 64 << 20;
 const STAGING_LIFETIME_MS: u64 = 7 * 86_400_000;
-
-/// The copies of a bucket on the live nodes.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Copies {
-    /// The number that each block must have.
-    pub copies: usize,
-    /// The blocks of all kept releases.
-    pub blocks: usize,
-    /// The blocks that have fewer copies, but at least one.
-    pub under_replicated: usize,
-    /// The blocks that have none.
-    pub lost: usize,
-}
 
 /// The last pass over a bucket.
 struct Pass {

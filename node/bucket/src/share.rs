@@ -9,7 +9,8 @@
 
 use std::{collections::HashMap, io};
 
-use starling_base::{shares::Shares, text::size};
+use starling_api::shares::Shares;
+use starling_base::text::size;
 use starling_proto::purge::Catalog;
 
 use super::{

@@ -11,6 +11,8 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use quick_cache::sync::Cache;
+use starling_api::buckets::{file::field, inventory::Tree};
+use starling_inputs::site::pushed::{self, Rules};
 use starling_proto::cache::{
     fields::{CDN_CACHE_CONTROL, SURROGATE_KEY},
     range::{self, ContentRange, Selected},
@@ -18,11 +20,7 @@ use starling_proto::cache::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    BlockId, Bucket, BucketError, ByteStream, Content, File, content_type,
-    file::{field, is_asset},
-    head::Space,
-    rules::{self, Rules},
-    tree::Tree,
+    BlockId, Bucket, BucketError, ByteStream, Content, File, content_type, file::is_asset, head::Space,
 };
 
 /// Browsers revalidate each time, so that they see a release at once.
@@ -119,7 +117,7 @@ impl Bucket {
         };
         let other_name = match &resolved {
             Resolved::File(StatusCode::OK, (key, _)) if !is_usual(key) => {
-                Some(rules::encode_path(&format!("/{key}")))
+                Some(pushed::encode_path(&format!("/{key}")))
             }
             _ => None,
         };
@@ -142,7 +140,7 @@ impl Bucket {
             }
         };
         let (status, headers) = (response.status, &mut response.headers);
-        site.rules(rules::HEADERS).await?.edit(&address, &path, headers);
+        site.rules(pushed::HEADERS).await?.edit(&address, &path, headers);
         other_name.into_iter().for_each(|name| set(headers, header::CONTENT_LOCATION, name));
         if status.is_client_error() || is_stand_in {
             // A lifetime for `/assets/*` is meant for the files, and a browser must not keep their absence.
@@ -221,14 +219,14 @@ impl Bucket {
 
     /// Refuses a rule file that cannot be used, before it is committed.
     pub(super) async fn check_rules(&self, key: &str, blocks: &[BlockId]) -> Result<(), BucketError> {
-        if rules::FILES.contains(&key) {
+        if pushed::RULE_FILES.contains(&key) {
             self.load_rules(key, blocks).await?.check()?;
         }
         Ok(())
     }
 
     async fn load_rules(&self, key: &str, blocks: &[BlockId]) -> Result<Rules, BucketError> {
-        rules::check_length(key, blocks.iter().map(BlockId::bytes).sum())?;
+        pushed::check_length(key, blocks.iter().map(BlockId::bytes).sum())?;
         let mut bytes = Vec::new();
         for id in blocks {
             bytes.extend_from_slice(&self.load(*id).await?.bytes);
@@ -263,11 +261,11 @@ impl Site<'_> {
         let directory = format!("{path}/");
         let index = if page.is_none() && !path.ends_with('/') { self.page(&directory).await? } else { None };
         let is_directory = index.is_some();
-        let rules = self.rules(rules::REDIRECTS).await?;
+        let rules = self.rules(pushed::REDIRECTS).await?;
         // A rule that leads back has chosen this spelling for the page.
         let under = |other: &str, page| match rules.redirects(address, other, path) {
             true => Resolved::File(StatusCode::OK, page),
-            false => Resolved::Redirect(StatusCode::MOVED_PERMANENTLY, rules::encode_path(other)),
+            false => Resolved::Redirect(StatusCode::MOVED_PERMANENTLY, pushed::encode_path(other)),
         };
         let rule = rules.redirect(address, path, page.is_some() || is_directory);
         // An old asset goes before a fallback page, and after any other rule.
@@ -338,7 +336,7 @@ impl Site<'_> {
     }
 
     async fn file(&mut self, key: String) -> Result<Option<(String, File)>, BucketError> {
-        if rules::FILES.contains(&key.as_str()) {
+        if pushed::RULE_FILES.contains(&key.as_str()) {
             return Ok(None);
         }
         self.tags.push(tag(&key));
@@ -353,7 +351,7 @@ impl Site<'_> {
             return Ok(Arc::default());
         };
         let load = async { bucket.load_rules(key, &bucket.blocks_of(content).await?).await.map(Arc::new) };
-        bucket.shared.rules.0.get_or_insert_async(&(key == rules::REDIRECTS, content), load).await
+        bucket.shared.rules.0.get_or_insert_async(&(key == pushed::REDIRECTS, content), load).await
     }
 
     fn tags(&self) -> HeaderValue {

@@ -13,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, TryStreamExt, future::join_all, stream};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
+use starling_api::buckets::inventory::Tree;
 use starling_proto::purge::{Entry, Region, Version};
 
 use super::{head::Head, *};
@@ -126,8 +127,7 @@ async fn the_index_behaves_as_a_sorted_map() {
     let (dir, log) = (tempfile::tempdir().unwrap(), Arc::default());
     let writer = bucket(dir.path(), &log);
     let empty = File::new(upload(&writer, "").await);
-    let (mut random, mut model, mut tree) =
-        (StdRng::seed_from_u64(1), BTreeMap::new(), tree::Tree::default());
+    let (mut random, mut model, mut tree) = (StdRng::seed_from_u64(1), BTreeMap::new(), Tree::default());
     for (round, count) in [1, 900, 3, 1, 400, 20, 2_000].into_iter().enumerate() {
         let file = File { etag: round.to_string(), ..empty.clone() };
         let edit =
@@ -217,9 +217,8 @@ async fn a_rollback_refuses_a_release_that_has_lost_a_block() {
 #[test]
 fn the_release_that_a_rollback_chose_outlives_newer_ones() {
     let mut head = Head::new("eu", false, 0);
-    let add = |head: &mut Head, files| {
-        head.add_release(tree::Tree { files, ..Default::default() }, String::new(), 0, 2)
-    };
+    let add =
+        |head: &mut Head, files| head.add_release(Tree { files, ..Default::default() }, String::new(), 0, 2);
     add(&mut head, 1);
     add(&mut head, 2);
     head.current = head.rollback_target(None).unwrap().number;
@@ -234,12 +233,7 @@ fn a_rollback_returns_to_what_visitors_had_before_or_is_refused() {
         let (mut head, mut served) = (Head::new("eu", false, 0), Vec::new());
         for step in 0..9 {
             if steps >> step & 1 == 0 {
-                head.add_release(
-                    tree::Tree { files: step + 1, ..Default::default() },
-                    String::new(),
-                    0,
-                    kept,
-                );
+                head.add_release(Tree { files: step + 1, ..Default::default() }, String::new(), 0, kept);
                 served.push(head.current);
                 continue;
             }

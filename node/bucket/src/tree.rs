@@ -12,6 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use quick_cache::{Weighter, sync::Cache};
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+use starling_api::buckets::inventory::{Child, Entry, Tree};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -32,23 +33,6 @@ const CACHE_BYTES: u64 = 16 << 20;
 const ROOTS_SPARED: usize = 4;
 const PRELOADED_MAX: usize = 64;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Tree {
-    /// An empty tree has none.
-    pub root: Option<BlockId>,
-    pub files: u64,
-    pub bytes: u64,
-}
-
-/// A leaf, as the root lists it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Child {
-    last_key: String,
-    pub id: BlockId,
-    files: u64,
-    bytes: u64,
-}
-
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Leaf {
     pub entries: Vec<Entry>,
@@ -57,7 +41,6 @@ pub(super) struct Leaf {
     created_ms: BTreeMap<String, u64>,
 }
 
-pub(super) type Entry = (String, File);
 /// The new file of each key; `None` deletes it.
 pub(super) type Edits = BTreeMap<String, Option<File>>;
 

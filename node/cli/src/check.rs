@@ -1,6 +1,9 @@
 //! `starling config check`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fmt::Write,
+    path::{Path, PathBuf},
+};
 
 use clap::Subcommand;
 use starling_app::{
@@ -11,12 +14,13 @@ use starling_base::{
     output::{causes, complain, print_line},
     text,
 };
+use starling_commands::{DONE, FAILED, services::as_toml};
 use starling_service::{
     rules::{Protection, Simulator},
     service::Services,
 };
 
-use super::{DONE, FAILED, host, services::as_toml, show};
+use super::host;
 
 const TRIED_SERVICES_MAX: usize = 256;
 
@@ -82,13 +86,13 @@ pub(super) fn check(file: &Path) -> u8 {
             findings
                 .extend(doctor::unreadable_files(&config, (!is_input && form == Form::File).then_some(file)));
             let summary = match form {
-                Form::File => show::config(&config),
+                Form::File => summary(&config),
                 Form::Service => {
                     let refused = config::parse_service(&config.services[0].name, &text, u64::MAX).err();
                     config
                         .notes
                         .extend(refused.map(|why| format!("`starling services set` would refuse it: {why}")));
-                    show::configured_services(&config)
+                    configured_services(&config)
                 }
                 _ => "it is a part of a configuration, and has nothing to serve by itself".to_owned(),
             };
@@ -120,4 +124,69 @@ fn redirect_loops(config: &mut Config) -> Vec<String> {
         .iter()
         .filter_map(|service| Some(simulator.redirect_loop(service)?.to_string()))
         .collect()
+}
+
+/// A summary of a configuration.
+fn summary(config: &Config) -> String {
+    let mut text = format!(
+        "node {} ({}/{}), data in {}",
+        config.node.name,
+        config.node.region,
+        config.node.pop,
+        config.node.data.display()
+    );
+    let list = |addresses: &[std::net::SocketAddr]| {
+        addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    };
+    for (what, addresses) in
+        [("http", &config.front.http), ("https", &config.front.https), ("admin", &config.admin.listen)]
+    {
+        if !addresses.is_empty() {
+            let _ = write!(text, "\n{what} {}", list(addresses));
+        }
+    }
+    if let Some(mesh) = &config.mesh {
+        let admission = if mesh.is_open() { "open, this machine only" } else { "by ticket" };
+        let _ = write!(text, "\nmesh {} ({admission})", mesh.link.listen);
+        if !mesh.gossip.peers.is_empty() {
+            let _ = write!(text, ", peers {}", mesh.gossip.peers.join(", "));
+        }
+        let group = &mesh.region;
+        let formed = match group.expect {
+            Some(1) => "by one node".to_owned(),
+            Some(nodes) => format!("by {nodes} nodes"),
+            None => "by the nodes that are present".to_owned(),
+        };
+        let _ = write!(
+            text,
+            "\nregion {} (formed {formed}), {} voters at most, fence {} ms",
+            config.node.region,
+            group.voters_max,
+            group.fence.as_millis()
+        );
+    }
+    text + &configured_services(config)
+}
+
+/// Each line begins with a line break.
+fn configured_services(config: &Config) -> String {
+    let mut text = String::new();
+    for service in &config.services {
+        let urls = service.pool.origins.iter().map(|origin| origin.url.as_str());
+        let origins: Vec<&str> = service
+            .bucket
+            .iter()
+            .map(|_| "bucket")
+            .chain(urls)
+            .chain(service.only_answers().then_some("its rules"))
+            .collect();
+        let _ = write!(
+            text,
+            "\nservice {}: {} -> {}",
+            service.name,
+            service.hosts.join(", "),
+            origins.join(", ")
+        );
+    }
+    text
 }

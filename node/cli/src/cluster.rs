@@ -3,7 +3,6 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use anyhow::{Context, bail};
@@ -16,27 +15,25 @@ use starling_base::{
     identity::{self, IdentityError},
     output::causes,
 };
+use starling_commands::{
+    ClientError, DONE,
+    input::name,
+    invites::{Expiry, InviteCommand},
+    show,
+};
 use starling_proto::{
     NodeId, UnixMs,
-    settings::{formats::is_name, units::parse_duration},
     ticket::{Claim, cluster_key_to_text},
 };
 
-use super::{
-    ClientError, DONE,
-    invites::{InviteOptions, InvitesOptions},
-    join::CreateOptions,
-    show,
-};
+use super::join::CreateOptions;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
     /// Make this machine the first node of a new cluster
     Create(CreateOptions),
-    /// Print a token with which a machine joins the mesh
-    Invite(InviteOptions),
-    /// List the invites, or revoke one
-    Invites(InvitesOptions),
+    #[command(flatten)]
+    Invite(InviteCommand),
     /// Create a cluster's keys: `cluster.key` signs tickets, and every node gets `cluster.pub` and `cluster.secret`
     Init(InitOptions),
     /// Sign a node's ticket
@@ -92,36 +89,6 @@ pub struct AdmitOptions {
     /// Print the ticket's details as JSON
     #[arg(long)]
     pub json: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expiry {
-    After(Duration),
-    Never,
-}
-
-impl std::str::FromStr for Expiry {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "never" => Ok(Self::Never),
-            time => match parse_duration(time) {
-                Ok(Duration::ZERO) => Err("the lifetime must be above zero".to_owned()),
-                Ok(time) => Ok(Self::After(time)),
-                Err(_) => Err(format!("`{time}` is not a time such as `365d` or `12h`, nor `never`")),
-            },
-        }
-    }
-}
-
-impl Expiry {
-    pub(super) fn from(self, now: UnixMs) -> UnixMs {
-        match self {
-            Self::After(time) => now.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-            Self::Never => u64::MAX,
-        }
-    }
 }
 
 pub(super) fn run_init(options: &InitOptions) -> Result<u8, ClientError> {
@@ -234,11 +201,4 @@ fn admit(options: &AdmitOptions, now: UnixMs) -> anyhow::Result<Written> {
         if options.expires == Expiry::Never { "for ever".to_owned() } else { format!("until {expires}") },
     );
     Ok(Written { text, json })
-}
-
-pub(super) fn name(text: &str) -> Result<String, String> {
-    if is_name(text) {
-        return Ok(text.to_owned());
-    }
-    Err("a name has 1 to 64 letters, digits, `-`, `_` and `.`".to_owned())
 }

@@ -30,6 +30,12 @@ use futures_util::future::try_join_all;
 use http::{HeaderName, HeaderValue};
 use regex::Regex;
 use starling_base::output::{complain, print_line};
+use starling_commands::{
+    ClientError,
+    access_logs::{Layout, Tally},
+    client,
+    input::Base,
+};
 use starling_proto::{
     field_list,
     settings::units::{parse_bytes, parse_duration},
@@ -44,12 +50,6 @@ use self::{
     report::{Outcome, Report},
     requests::Replay,
     server::{Address, Connection, Server},
-};
-use super::{
-    ClientError,
-    access_logs::{Layout, Tally},
-    client,
-    input::Base,
 };
 
 const EXAMPLES: &str = "Examples:
@@ -118,7 +118,7 @@ pub(super) struct CompareOptions {
 
 pub(super) async fn run(options: CompareOptions) -> Result<u8, ClientError> {
     let tls = server::tls(client::tls(options.ca_file.as_deref())?, options.insecure);
-    let interruption = super::interruption()?;
+    let interruption = starling_commands::interruption()?;
     let options = Arc::new(options);
     let tally = Arc::new(Tally::default());
     let report = RefCell::default();

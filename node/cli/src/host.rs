@@ -12,7 +12,7 @@ use std::{
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
 use nix::unistd::{Gid, Uid, User, getegid, geteuid, getgrouplist, getgroups, setegid, seteuid, setgroups};
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 use starling_app::{
     config::{self, Override, PACKAGED_FILE, Sources, flags::NodeOptions},
     doctor::{self, Preflight},

@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use http::Uri;
 use starling_app::config;
+use starling_commands::{ClientError, DONE};
 use starling_import::{Checks, cloudflare, lists::List, nginx};
 use starling_proto::purge::{Catalog, kinds::REDIRECT};
 use starling_rules::redirects::COUNT_MAX;
 use starling_service::settings::ServiceSettings;
 use starling_state::lists::{RedirectChange, RedirectPlan};
-
-use super::{ClientError, DONE};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ImportCommand {

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::unistd::geteuid;
-use starling_admin::admin::Severity;
+use starling_api::doctor::Severity;
 use starling_app::{
     config::{self, Given, PACKAGED_FILE},
     join::{self, Fixed, Member, Membership, Request, Unanswered, config_file},
@@ -22,11 +22,12 @@ use starling_base::{
     output::{causes, complain, print_line},
     text,
 };
+use starling_commands::{Client, ClientError, DONE, TIMED_OUT, input::name};
 use starling_proto::Backoff;
 use starling_state::invites::InviteToken;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, ClientError, DONE, TIMED_OUT, cluster::name, host};
+use super::host;
 
 const MESH_PORT: u16 = 7000;
 

@@ -1,19 +1,17 @@
-//! `starling node`, `ready` and `reload`.
+//! `starling node`, and the helper processes that a node starts.
 
-use std::time::Duration;
+use std::{io, os::fd::AsFd, time::Duration};
 
 use serde_json::json;
 use starling_app::{
     app,
-    config::{self, LogFormat, flags::NodeOptions},
+    config::{self, LogFormat, LogSettings, flags::NodeOptions},
     restart::Inheritance,
 };
 use starling_base::output::causes;
-
-use super::{
-    Client, ClientError, ClientOptions, DONE, FAILED, NETWORK_TIMEOUT,
-    events::{log_to_stderr, report_failure},
-    show,
+use starling_commands::{
+    ClientError, DONE, FAILED,
+    events::{self, report_failure},
 };
 
 /// Each disk bounds its own threads, and one that hangs keeps them all. That must leave threads for the others.
@@ -63,15 +61,20 @@ pub(super) fn run(options: &NodeOptions) -> Result<u8, ClientError> {
     Ok(if ended.is_ok() { DONE } else { FAILED })
 }
 
-pub(super) async fn ready(options: ClientOptions) -> Result<u8, ClientError> {
-    let is_ready = Client::new(&options)?.is_ready().await?;
-    let text = if is_ready { "ready" } else { "not ready: the node is starting or draining" };
-    show::print_text(&json!({ "ready": is_ready }), options.json, text.to_owned());
-    Ok(if is_ready { DONE } else { FAILED })
+/// Runs the helper that loads the kernel's filter.
+pub(super) fn serve_filter() -> Result<u8, ClientError> {
+    let socket = io::stdin().as_fd().try_clone_to_owned().map_err(ClientError::Runtime)?;
+    starling_filter::serve(socket).map_err(|error| ClientError::Failed(format!("{error:#}")))?;
+    Ok(DONE)
 }
 
-pub(super) async fn reload(options: ClientOptions) -> Result<u8, ClientError> {
-    let answer = Client::of_one_node(&options)?.post("/v1/reload", &json!({}), NETWORK_TIMEOUT).await?;
-    show::print(&answer, options.json, show::reloaded);
+/// Runs the JavaScript of one service.
+pub(super) fn run_worker() -> Result<u8, ClientError> {
+    starling_js::run().map_err(anyhow::Error::from)?;
     Ok(DONE)
+}
+
+/// Installs the log subscriber. Only the first call in a process has an effect.
+pub fn log_to_stderr(log: &LogSettings) {
+    events::install(&log.level, log.format == LogFormat::Json);
 }

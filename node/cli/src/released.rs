@@ -4,20 +4,18 @@
 mod options;
 mod purge;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{net::IpAddr, path::PathBuf, process::ExitCode};
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_admin::admin::{ApiError, request_of};
 use starling_app::config::flags::NodeOptions;
-
-pub use self::options::{
-    ClusterCommand, ConfigCommand, ImportCommand, InviteOptions, RegionsCommand, RegionsOptions,
-    RestoreOptions, RulesCommand, RulesOptions, ServicesCommand, ServicesOptions,
-};
-pub use self::purge::PurgeOptions;
-use crate::command;
+use starling_base::handler::Request;
+use starling_commands::command::Command as Shared;
 // These are as they were released, so the binary shares them. One that must grow gets a successor.
-pub use crate::{
+pub use starling_commands::{
     analytics::{RumOptions, StatsOptions, TopOptions},
     apply::ApplyOptions,
     audit::AuditOptions,
@@ -25,13 +23,9 @@ pub use crate::{
     blackhole::BlackholeOptions,
     certificates::{CertificatesCommand, CertificatesOptions},
     client::ClientOptions,
-    cluster::{AdmitOptions, Expiry, InitOptions},
     doctor::DoctorOptions,
-    entry::main,
-    events::log_to_stderr,
     functions::{FunctionsCommand, FunctionsOptions},
-    invites::{InvitesCommand, InvitesOptions},
-    join::{CreateOptions, JoinOptions, MachineOptions},
+    invites::{Expiry, InvitesCommand, InvitesOptions},
     lists::{ListsCommand, ListsOptions},
     logs::LogsOptions,
     peers::{PeersCommand, PeersOptions},
@@ -39,14 +33,29 @@ pub use crate::{
     purge::{ReceiptWait, ReceiptsOptions, WaitFor},
     push::PushOptions,
     ring::RingOptions,
-    routes::{DrainOptions, RoutesOptions, UndrainOptions},
-    sign::SignOptions,
+    routes::{DrainOptions, UndrainOptions},
     staged::StageOptions,
     tokens::{TokensCommand, TokensOptions},
     waf::WafOptions,
     warm::WarmOptions,
     watch::WatchOptions,
     why::{TrialOptions, WhyOptions},
+};
+
+pub use self::options::{
+    ClusterCommand, ConfigCommand, ImportCommand, InviteOptions, RegionsCommand, RegionsOptions,
+    RestoreOptions, RulesCommand, RulesOptions, ServicesCommand, ServicesOptions,
+};
+pub use self::purge::PurgeOptions;
+use crate::command;
+// So are these.
+pub use crate::{
+    cluster::{AdmitOptions, InitOptions},
+    entry::main,
+    join::{CreateOptions, JoinOptions, MachineOptions},
+    node::log_to_stderr,
+    sidecar::RoutesOptions,
+    sign::SignOptions,
 };
 
 #[derive(Debug, Parser)]
@@ -181,47 +190,75 @@ impl From<Command> for command::Command {
     fn from(command: Command) -> Self {
         match command {
             Command::Node(options) => Self::Node(options),
-            Command::Purge(options) => Self::Purge(options.into()),
-            Command::Receipts(options) => Self::Receipts(options),
-            Command::Why(options) => Self::Why(options),
-            Command::Push(options) => Self::Push(options),
-            Command::Status(options) => Self::Status(options),
-            Command::Ready(options) => Self::Ready(options),
-            Command::Doctor(options) => Self::Doctor(options),
-            Command::Stats(options) => Self::Stats(options),
-            Command::Top(options) => Self::Top(options),
-            Command::Rum(options) => Self::Rum(options),
-            Command::Steering(options) => Self::Steering(options),
-            Command::Plan { command } => Self::Plan { command },
-            Command::Peers(options) => Self::Peers(options),
-            Command::Regions(options) => Self::Regions(options.into()),
-            Command::Ring(options) => Self::Ring(options),
-            Command::Logs(options) => Self::Logs(options),
-            Command::Services(options) => Self::Services(options.into()),
-            Command::Apply(options) => Self::Apply(options),
-            Command::Audit(options) => Self::Audit(options),
-            Command::Rules(options) => Self::Rules(options.into()),
-            Command::Lists(options) => Self::Lists(options),
-            Command::Waf(options) => Self::Waf(options),
-            Command::Functions(options) => Self::Functions(options),
+            Command::Purge(options) => Self::Shared(Shared::Purge(options.into())),
+            Command::Receipts(options) => Self::Shared(Shared::Receipts(options)),
+            Command::Why(options) => Self::Shared(Shared::Why(options)),
+            Command::Push(options) => Self::Shared(Shared::Push(options)),
+            Command::Status(options) => Self::Shared(Shared::Status(options)),
+            Command::Ready(options) => Self::Shared(Shared::Ready(options)),
+            Command::Doctor(options) => Self::Shared(Shared::Doctor(options)),
+            Command::Stats(options) => Self::Shared(Shared::Stats(options)),
+            Command::Top(options) => Self::Shared(Shared::Top(options)),
+            Command::Rum(options) => Self::Shared(Shared::Rum(options)),
+            Command::Steering(options) => Self::Shared(Shared::Steering(options)),
+            Command::Plan { command } => Self::Shared(Shared::Plan { command }),
+            Command::Peers(options) => Self::Shared(Shared::Peers(options)),
+            Command::Regions(options) => Self::Shared(Shared::Regions(options.into())),
+            Command::Ring(options) => Self::Shared(Shared::Ring(options)),
+            Command::Logs(options) => Self::Shared(Shared::Logs(options)),
+            Command::Services(options) => Self::Shared(Shared::Services(options.into())),
+            Command::Apply(options) => Self::Shared(Shared::Apply(options)),
+            Command::Audit(options) => Self::Shared(Shared::Audit(options)),
+            Command::Rules(options) => Self::Shared(Shared::Rules(options.into())),
+            Command::Lists(options) => Self::Shared(Shared::Lists(options)),
+            Command::Waf(options) => Self::Shared(Shared::Waf(options)),
+            Command::Functions(options) => Self::Shared(Shared::Functions(options)),
             Command::Sign(options) => Self::Sign(options),
             Command::Import { command } => Self::Import { command: command.into() },
-            Command::Tokens(options) => Self::Tokens(options),
-            Command::Certificates(options) => Self::Certificates(options),
-            Command::Backup(options) => Self::Backup(options),
-            Command::Restore(options) => Self::Restore(options.into()),
-            Command::Warm(options) => Self::Warm(options),
+            Command::Tokens(options) => Self::Shared(Shared::Tokens(options)),
+            Command::Certificates(options) => Self::Shared(Shared::Certificates(options)),
+            Command::Backup(options) => Self::Shared(Shared::Backup(options)),
+            Command::Restore(options) => Self::Shared(Shared::Restore(options.into())),
+            Command::Warm(options) => Self::Shared(Shared::Warm(options)),
             Command::Routes(options) => Self::Routes(options),
-            Command::Drain(options) => Self::Drain(options),
-            Command::Undrain(options) => Self::Undrain(options),
-            Command::Blackhole(options) => Self::Blackhole(options),
-            Command::Reload(options) => Self::Reload(options),
+            Command::Drain(options) => Self::Shared(Shared::Drain(options)),
+            Command::Undrain(options) => Self::Shared(Shared::Undrain(options)),
+            Command::Blackhole(options) => Self::Shared(Shared::Blackhole(options)),
+            Command::Reload(options) => Self::Shared(Shared::Reload(options)),
             Command::Join(options) => Self::Join(options),
             Command::Cluster { command } => Self::Cluster { command: command.into() },
             Command::Config { command } => Self::Config { command: command.into() },
-            Command::Version => Self::Version,
-            Command::Completions { shell } => Self::Completions { shell },
+            Command::Version => Self::Shared(Shared::Version),
+            Command::Completions { shell } => Self::Shared(Shared::Completions { shell }),
             Command::Man { dir } => Self::Man { dir },
         }
+    }
+}
+
+/// A request that is not sent.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrialRequest {
+    /// `https://host/path?query`.
+    pub url: String,
+    /// The default is GET.
+    pub method: Option<String>,
+    /// Each is `Name: value`.
+    #[serde(default)]
+    pub headers: Vec<String>,
+    /// The client's address. The default is 203.0.113.1.
+    pub ip: Option<IpAddr>,
+}
+
+impl TrialRequest {
+    pub fn build(&self) -> Result<Request, ApiError> {
+        let Self { url, method, headers, ip } = self.clone();
+        request_of(&starling_api::why::TrialRequest { url, method, headers, ip })
+    }
+}
+
+impl From<TrialOptions> for TrialRequest {
+    fn from(TrialOptions { url, method, headers, ip }: TrialOptions) -> Self {
+        Self { url, method, headers, ip }
     }
 }

@@ -9,8 +9,9 @@ use starling_app::{
     restart::{self, Progress},
 };
 use starling_base::output::{causes, complain, print_line};
+use starling_commands::{DONE, FAILED};
 
-use super::{DONE, FAILED, host};
+use super::host;
 
 const NOT_RUNNING: u8 = 3;
 

@@ -7,17 +7,18 @@ use std::{
 
 use anyhow::{Context, Error, Result, ensure};
 use clap::{Args, ValueEnum};
-use starling_admin::admin::{TrialRequest, target_url};
+use starling_admin::admin::request_of;
+use starling_api::why::TrialRequest;
 use starling_app::config;
 use starling_base::{clock::unix_now, output::print_line};
+use starling_commands::{ClientError, DONE, read_file, services::read_toml};
+use starling_inputs::urls::target_url;
 use starling_proto::{cache::key, settings::units::parse_duration};
 use starling_rules::signature::{Format, Grant, Signatures, SigningKey};
 use starling_service::{
     rules::{Protection, Simulator},
     service::Services,
 };
-
-use super::{ClientError, DONE, read_file};
 
 #[derive(Args, Debug)]
 #[command(
@@ -97,13 +98,13 @@ fn sign(options: &SignOptions) -> Result<String> {
 }
 
 fn simulator(file: &Path) -> Result<Simulator> {
-    let (services, _) = config::parse_draft(&file.display().to_string(), &super::services::read_toml(file)?)?;
+    let (services, _) = config::parse_draft(&file.display().to_string(), &read_toml(file)?)?;
     Ok(Simulator::new(Services::build(services)?, Protection::default()))
 }
 
 fn signatures(options: &SignOptions, simulator: Option<&Simulator>) -> Result<Signatures> {
     if let Some(simulator) = simulator {
-        let request = TrialRequest { url: options.url.clone(), ..TrialRequest::default() }.build();
+        let request = request_of(&TrialRequest { url: options.url.clone(), ..TrialRequest::default() });
         return request
             .ok()
             .and_then(|request| simulator.signatures_for(request))

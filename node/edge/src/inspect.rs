@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::why::{CachedCopy, Finding};
 use starling_base::{
     access_log::timestamp,
     handler::{Request, Scheme},
@@ -29,7 +29,7 @@ use starling_service::{
 };
 use starling_store::{InspectError, Store, StoredCopy, Survey};
 
-use crate::{edge::Edge, exit::cookies::Blamed, finding::Finding, trial::Trial};
+use crate::{edge::Edge, exit::cookies::Blamed, trial::Trial};
 
 /// The values of other headers in `Vary` may be a visitor's secrets.
 const SHOWN_HEADERS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "origin", "user-agent"];
@@ -58,32 +58,6 @@ pub struct InspectionWithEvidence {
     /// What the last response to the request has shown. A node of an earlier release sends none.
     #[serde(default)]
     pub evidence: Evidence,
-}
-
-/// A stored response at one node.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CachedCopy {
-    pub node: String,
-    /// `fresh`, or the reason why it is no plain hit, such as `stale` or `purged`.
-    pub state: String,
-    /// Whether the request selects this variant.
-    pub selected: bool,
-    pub in_memory: bool,
-    pub on_disk: bool,
-    pub status: u16,
-    /// The bytes of the body that the node has.
-    pub bytes: u64,
-    /// The length of the whole body, if it is known.
-    pub total_bytes: Option<u64>,
-    pub age_ms: u64,
-    /// The time until it is stale, which is negative after that.
-    pub ttl_ms: i64,
-    /// The header or setting that gave the lifetime.
-    pub lifetime_from: String,
-    /// The request headers that select it. Values that may be personal are hidden.
-    pub variant: Vec<String>,
-    /// The codings in which the node has also compressed it.
-    pub codings: Vec<String>,
 }
 
 impl Edge {

@@ -6,7 +6,6 @@ mod content;
 mod edge;
 mod esi;
 mod exit;
-mod finding;
 pub mod function;
 mod hints;
 mod inspect;
@@ -30,6 +29,7 @@ mod trial;
 mod visit;
 mod wanted;
 
+pub use starling_api::why::{CachedCopy, Finding};
 pub use starling_base::handler::{self as types, Scheme};
 pub use starling_cache::{
     MeshParts, MeshSettings,
@@ -53,8 +53,7 @@ pub use starling_service::{
 
 pub use self::{
     edge::{Edge, EdgeParts},
-    finding::Finding,
-    inspect::{CachedCopy, Inspection, InspectionWithEvidence, describe_selector},
+    inspect::{Inspection, InspectionWithEvidence, describe_selector},
     limits::{limiter::Bans, overload::OverloadSettings},
     log::counters::Counters,
     node::{AwaitsCertificate, ChallengeAnswers, PurgeGuard, PurgeObserver, ServiceCheck},

@@ -1,5 +1,6 @@
 //! A request that is routed like a client's, and not sent.
 
+use starling_api::why::Finding;
 use starling_base::handler::Request;
 use starling_outcomes::advice::Advice;
 use starling_service::{
@@ -7,7 +8,7 @@ use starling_service::{
     rules::{self, Decision, Explanation, Source},
 };
 
-use crate::{finding::Finding, pipeline::Pipeline, rules::checks::Checks};
+use crate::{pipeline::Pipeline, rules::checks::Checks};
 
 pub struct Trial {
     pub request: RoutedRequest,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Event, Exclusion, Firewall, Match, Set, Settings, policy};
+use crate::{Event, Exclusion, Firewall, Match, Set, Settings, exclusion::Effect, policy};
 
 /// What a service lets pass although its rules match: by its exclusions, its four lists and its threshold.
 #[derive(Clone, Default)]

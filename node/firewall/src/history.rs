@@ -12,7 +12,7 @@ use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use starling_rules::rate::network_of;
 
-use crate::{Event, Outgoing, policy};
+use crate::{Event, Outgoing, event::bytes_of, policy};
 
 const BYTES_MAX: usize = 4 << 20;
 /// So one scanner cannot push out the events of all other clients.
@@ -110,7 +110,7 @@ impl History {
     fn keep(&self, (service, address): &Client, event: Event) {
         let mut services = self.events.lock();
         let events = services.entry(Arc::clone(service)).or_default();
-        events.bytes += event.bytes();
+        events.bytes += bytes_of(&event);
         events.all.push_back(event);
         let own =
             Vec::from_iter((0..events.all.len()).filter(|at| client_of(events.all[*at].client) == *address));
@@ -134,7 +134,7 @@ impl History {
 
 impl Events {
     fn remove(&mut self, at: usize) {
-        self.bytes -= self.all.remove(at).map_or(0, |event| event.bytes());
+        self.bytes -= self.all.remove(at).map_or(0, |event| bytes_of(&event));
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
         (0..1_000).for_each(|_| keep("busy", 2));
         assert_eq!(events("busy").len(), 1 + EVENTS_PER_CLIENT_MAX);
         (3..1_000).for_each(|client| keep("busy", client));
-        assert!(events("busy").iter().map(Event::bytes).sum::<usize>() <= BYTES_MAX);
+        assert!(events("busy").iter().map(bytes_of).sum::<usize>() <= BYTES_MAX);
         assert_eq!(events("quiet").len(), 1);
     }
 

@@ -22,6 +22,8 @@ use starling_waf::{self as waf, Inspection, Limit};
 use crate::{
     Event, Exclusion, Inspected, Mode, Observed, Set, Settings,
     body::{self, End},
+    event::event_of,
+    exclusion::Effect,
     history::History,
     metrics::Counters,
     policy,
@@ -211,7 +213,7 @@ impl Job {
         };
         let inspection @ Inspection { is_blocked, exceeded, .. } =
             &self.set.engine.inspect(&seen, &options, is_late);
-        (is_blocked.then(|| Event::new(&self.outgoing, &self.start, inspection)), *exceeded)
+        (is_blocked.then(|| event_of(&self.outgoing, &self.start, inspection)), *exceeded)
     }
 }
 

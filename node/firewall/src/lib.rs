@@ -13,15 +13,15 @@ mod set;
 mod settings;
 mod stored;
 mod suggest;
-pub mod tar;
+
+pub use starling_api::waf::{Event, Match, exclusion::Exclusion};
+pub use starling_inputs::waf::Files;
 
 pub use self::{
-    event::{Event, Match},
-    exclusion::Exclusion,
     exemptions::Exemptions,
     history::{ClientCounts, Inspected, Observed},
     inspect::{Firewall, Outgoing, Refusal},
-    set::{Files, Set},
+    set::Set,
     settings::{Mode, Settings},
     stored::{EXCLUSIONS, SETS},
     suggest::{Criteria, Refused, Suggestion, Suggestions, refused, suggest},

@@ -3,6 +3,7 @@
 //! These lists are policy: a request that is not on them is no attack for that alone. A request with an allowed value
 //! skips only the rule that checks the list, so the set's own lists stay in effect beside the service's.
 
+use starling_api::waf::exclusion::is_media_type;
 use starling_waf::{Exclusion, Part, Paths, Request, Rules};
 
 use crate::{Event, Match, Settings};
@@ -32,7 +33,6 @@ pub const METHODS: [&str; 12] = [
 pub const HEADERS: [&str; 2] = ["if", "lock-token"];
 /// Scanners try these methods, and many origins answer any method with their page.
 const PROBING_METHODS: [&str; 4] = ["CONNECT", "DEBUG", "TRACE", "TRACK"];
-const NAME_BYTES_MAX: usize = 100;
 
 /// Whether the rule only compares a request with one of the four lists.
 pub fn is_policy_rule(id: u32) -> bool {
@@ -78,20 +78,6 @@ pub fn content_type<'a>(mut lines: impl Iterator<Item = &'a [u8]>) -> Option<Str
 /// Whether applications commonly read a body of this type as a form, JSON or XML.
 pub fn has_parameters(content_type: &str) -> bool {
     ["form", "json", "xml"].iter().any(|word| content_type.contains(word))
-}
-
-pub fn is_word(text: &str) -> bool {
-    (1..=NAME_BYTES_MAX).contains(&text.len())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-}
-
-/// RFC 6838 section 4.2.
-pub fn is_media_type(text: &str) -> bool {
-    let is_name = |name: &str| {
-        (1..=NAME_BYTES_MAX).contains(&name.len())
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&byte))
-    };
-    text.split_once('/').is_some_and(|(kind, subtype)| is_name(kind) && is_name(subtype))
 }
 
 /// The exclusions that admit what the service allows of this request.

@@ -1,31 +1,19 @@
-//! A rule set: its files, and the compiled form that services share. All of this blocks.
+//! The compiled form of a rule set, which services share. All of this blocks.
 
 use std::{
-    fmt, fs,
-    path::Path,
+    fmt,
     sync::{Arc, Weak},
 };
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
-use starling_base::{memory::patterns::one_set, output::causes};
-use starling_proto::purge::Record;
-use starling_waf::{DEBIAN_SETUP, RuleSet, Rules, is_rule_file};
-use walkdir::WalkDir;
+use starling_base::memory::patterns::one_set;
+use starling_inputs::waf::Files;
+use starling_waf::{RuleSet, Rules};
 
-use crate::{Exclusion, tar};
-
-const BYTES_MAX: u64 = 16 << 20;
-const ENTRIES_MAX: usize = 10_000;
-const DEPTH_MAX: usize = 3;
-/// Releases of the Core Rule Set have these directories beside their rules, with thousands of files.
-const OTHER_DIRECTORIES: [&str; 3] = ["docs", "tests", "util"];
+use crate::{Exclusion, exclusion::Effect};
 
 /// The sets in use. The lock also lets only one set compile at a time.
 static COMPILED: Mutex<Vec<Weak<Set>>> = Mutex::new(Vec::new());
-
-/// The names and contents of the files of a set. Errors are messages for the operator.
-pub struct Files(Vec<(String, Vec<u8>)>);
 
 /// A compiled set that has passed its self-test.
 pub struct Set {
@@ -33,62 +21,11 @@ pub struct Set {
     digest: blake3::Hash,
 }
 
-impl Files {
-    /// Reads a directory or an archive.
-    pub fn read(path: &Path) -> Result<Self, String> {
-        if !path.is_dir() {
-            return Self::of_archive(&read_within(path, &mut { BYTES_MAX })?);
-        }
-        let (mut files, mut room) = (Vec::new(), BYTES_MAX);
-        // The first file marks Debian's package.
-        let lacks_setup = path.join("owasp-crs.load").exists() && !path.join("crs-setup.conf").exists();
-        let setup = lacks_setup.then_some(Path::new(DEBIAN_SETUP));
-        for root in [path].into_iter().chain(setup) {
-            let walk = WalkDir::new(root).follow_links(true).min_depth(1).max_depth(DEPTH_MAX).into_iter();
-            for (count, entry) in
-                walk.filter_entry(|entry| !is_other(&entry.file_name().to_string_lossy())).enumerate()
-            {
-                if count == ENTRIES_MAX {
-                    return Err(format!("{root:?} has more than {ENTRIES_MAX} files"));
-                }
-                let entry = entry.map_err(|error| causes(&error.into()))?;
-                let name = entry.path().strip_prefix(root).unwrap_or(entry.path()).to_string_lossy();
-                if entry.file_type().is_file() && is_rule_file(&name) {
-                    files.push((name.into_owned(), read_within(entry.path(), &mut room)?));
-                }
-            }
-        }
-        Self::new(files)
-    }
-
-    pub fn of_archive(archive: &[u8]) -> Result<Self, String> {
-        Self::new(tar::unpack(archive, is_rule_file)?)
-    }
-
-    pub(crate) fn of_record(value: &str) -> Result<Self, String> {
-        Self::of_archive(&STANDARD.decode(value).map_err(|error| error.to_string())?)
-    }
-
-    pub fn to_archive(&self) -> Result<Vec<u8>, String> {
-        tar::pack(&self.0, 0).map_err(|error| error.to_string())
-    }
-
-    /// The value of a record: the archive in Base64. One record holds it all, so no node sees half of a set.
-    pub fn to_record(&self) -> Result<String, String> {
-        let (archive, bytes_max) = (self.to_archive()?, Record::VALUE_BYTES_MAX / 4 * 3);
-        if archive.len() > bytes_max {
-            return Err(format!(
-                "the set has {} bytes when compressed, and the limit is {bytes_max}: a directory on each node holds more",
-                archive.len()
-            ));
-        }
-        Ok(STANDARD.encode(archive))
-    }
-
+impl Set {
     /// Compiles the files and runs the self-test, unless an equal set is in use.
-    pub fn compile(&self) -> Result<Arc<Set>, String> {
+    pub fn compile(files: &Files) -> Result<Arc<Set>, String> {
         let mut hasher = blake3::Hasher::new();
-        for (name, bytes) in &self.0 {
+        for (name, bytes) in &files.0 {
             hasher.update(format!("{name}\0{}\0", bytes.len()).as_bytes()).update(bytes);
         }
         let (digest, mut compiled) = (hasher.finalize(), COMPILED.lock());
@@ -96,29 +33,13 @@ impl Files {
         if let Some(known) = compiled.iter().filter_map(Weak::upgrade).find(|set| set.digest == digest) {
             return Ok(known);
         }
-        let engine = one_set(|| RuleSet::compile(&self.0)).map_err(|error| error.to_string())?;
+        let engine = one_set(|| RuleSet::compile(&files.0)).map_err(|error| error.to_string())?;
         engine.self_test().map_err(|error| error.to_string())?;
         let set = Arc::new(Set { engine, digest });
         compiled.push(Arc::downgrade(&set));
         Ok(set)
     }
 
-    fn new(mut files: Vec<(String, Vec<u8>)>) -> Result<Self, String> {
-        if files.is_empty() {
-            return Err("there is no .conf file with rules".to_owned());
-        }
-        if files.iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>() > BYTES_MAX {
-            return Err(too_large());
-        }
-        for (_, bytes) in files.iter_mut().filter(|(name, _)| !name.ends_with(".data")) {
-            *bytes = without_comments(bytes);
-        }
-        files.sort();
-        Ok(Self(files))
-    }
-}
-
-impl Set {
     /// How many rules it has for requests.
     pub fn rules(&self) -> usize {
         self.engine.rules()
@@ -149,34 +70,4 @@ impl fmt::Debug for Set {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.digest.fmt(out)
     }
-}
-
-fn is_other(name: &str) -> bool {
-    name.starts_with('.') || OTHER_DIRECTORIES.contains(&name)
-}
-
-fn read_within(file: &Path, room: &mut u64) -> Result<Vec<u8>, String> {
-    let failed = |error| format!("{file:?} cannot be read: {error}");
-    let metadata = fs::metadata(file).map_err(failed)?;
-    if !metadata.is_file() {
-        return Err(format!("{file:?} is neither a directory nor a file"));
-    }
-    *room = room.checked_sub(metadata.len()).ok_or_else(too_large)?;
-    fs::read(file).map_err(failed)
-}
-
-fn too_large() -> String {
-    format!("the set is larger than {} MiB", BYTES_MAX >> 20)
-}
-
-/// Comments are half of a set's size. Their lines stay, so that errors name the right ones.
-fn without_comments(text: &[u8]) -> Vec<u8> {
-    let (mut rest, mut was_continued) = (Vec::new(), false);
-    for line in text.split_inclusive(|byte| *byte == b'\n') {
-        let is_continued = line.trim_ascii_end().ends_with(b"\\");
-        let is_comment = line.starts_with(b"#") && !is_continued && !was_continued;
-        rest.extend_from_slice(if is_comment { b"\n" } else { line });
-        was_continued = is_continued;
-    }
-    rest
 }

@@ -2,6 +2,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use starling_api::waf::exclusion;
 use starling_proto::settings::{Section, formats};
 
 use crate::{Exclusion, Set, policy};
@@ -101,7 +102,7 @@ impl Settings {
 }
 
 fn is_word(text: &impl AsRef<str>) -> bool {
-    text.as_ref() == "*" || policy::is_word(text.as_ref())
+    text.as_ref() == "*" || exclusion::is_word(text.as_ref())
 }
 
 fn is_media_type(text: &impl AsRef<str>) -> bool {

@@ -140,7 +140,7 @@ impl Firewall {
                 continue;
             }
             stored.failures.remove(name);
-            match value.map(|value| accepted(|| Files::of_record(value)?.compile())) {
+            match value.map(|value| accepted(|| Set::compile(&Files::of_record(value)?))) {
                 None => drop(stored.sets.remove(name)),
                 Some(Ok(set)) => drop(stored.sets.insert(name.to_owned(), set)),
                 Some(Err(why)) => {

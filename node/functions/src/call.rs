@@ -29,6 +29,7 @@ use crate::{
     metrics::Outcome,
     pool::Place,
     program::Program,
+    record::StoredOptions,
     store::SMALL_BYTES_MAX,
     subrequest::{Reply, Subrequest},
     worker::Channel,

@@ -12,7 +12,7 @@ use starling_bucket::{BlockId, BucketError, Condition, Content, File};
 use starling_proto::purge::{Catalog, kinds};
 
 use crate::{
-    record::{Definition, code_key},
+    record::{Definition, StoredOptions, code_key},
     registry::Host,
 };
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::functions::{SCRIPT_BYTES_MAX, WASM_BYTES_MAX};
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
@@ -22,12 +23,10 @@ use crate::{
     Functions, Language, OnFailure, Options, Project, Version,
     code::is_named,
     program::{Code, Program},
-    record::{Definition, KIND, code_key},
+    record::{BINDINGS, Definition, KIND, StoredOptions, code_key},
 };
 
 const VERSIONS_KEPT: usize = 10;
-pub const SCRIPT_BYTES_MAX: usize = 10 << 20;
-pub const WASM_BYTES_MAX: usize = 32 << 20;
 const BINDINGS_BYTES_MAX: usize = 16 << 10;
 /// A large component takes long to compile.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(150);
@@ -293,7 +292,7 @@ impl Deployment {
         {
             for (name, value) in changes {
                 ensure(is_name(name), field, format!("{name:?}: {NAME_RULE}"))?;
-                let is_reserved = [Options::ASSETS, Options::BINDINGS].contains(&&**name);
+                let is_reserved = [Options::ASSETS, BINDINGS].contains(&&**name);
                 ensure(!is_reserved, field, format!("the name {name} is reserved"))?;
                 bindings.remove(name);
                 maps[at].remove(name);

@@ -21,13 +21,17 @@ mod store;
 mod subrequest;
 mod worker;
 
+pub use starling_api::functions::{
+    Language, NodeStatus, OnFailure, Options, SCRIPT_BYTES_MAX, Status, Usage, VALUE_BYTES_MAX, Version,
+    WASM_BYTES_MAX,
+};
+
 pub use self::{
     assets::{AssetSettings, IgnoredFiles},
-    deploy::{Changed, Deployment, Edit, FunctionError, SCRIPT_BYTES_MAX, WASM_BYTES_MAX},
-    metrics::Usage,
+    deploy::{Changed, Deployment, Edit, FunctionError},
     project::Project,
-    record::{Language, OnFailure, Options, Version, bucket_settings},
-    registry::{Functions, NodeStatus, Parts, Status},
+    record::bucket_settings,
+    registry::{Functions, Parts},
     settings::Settings,
-    store::{Entry, KeyList, Namespace, VALUE_BYTES_MAX},
+    store::{Entry, KeyList, Namespace},
 };

@@ -1,9 +1,6 @@
 //! What functions count, and their metrics.
 
-use std::collections::BTreeMap;
-
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::functions::Usage;
 use starling_base::memory::{Use, budget};
 use starling_base::metrics::{By, Collector, Counter, Scrape, expose};
 
@@ -41,17 +38,6 @@ pub struct Counters {
     pub assets: Counter,
 }
 
-/// What a function has done since its nodes started.
-#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "FunctionUsage")]
-pub struct Usage {
-    pub calls: u64,
-    /// The failed calls by cause: `exception`, `cpu`, `memory`, `timeout`, `overload` or `unavailable`.
-    pub errors: BTreeMap<String, u64>,
-    pub cpu_us: u64,
-    pub subrequests: u64,
-}
-
 impl Outcome {
     /// The reason in `Cache-Status` and the access log.
     pub fn reason(self) -> &'static str {
@@ -75,18 +61,6 @@ impl Counters {
             cpu_us: self.cpu_us.get(),
             subrequests: self.subrequests.get(),
         }
-    }
-}
-
-impl Usage {
-    pub fn add(&mut self, other: &Self) {
-        self.calls += other.calls;
-        self.cpu_us += other.cpu_us;
-        self.subrequests += other.subrequests;
-        other
-            .errors
-            .iter()
-            .for_each(|(cause, count)| *self.errors.entry(cause.clone()).or_default() += count);
     }
 }
 

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use starling_api::functions::SCRIPT_BYTES_MAX;
 use starling_bucket::{Bucket, Content, ManifestFile};
 use starling_proto::settings::formats::{NAME_RULE, is_name};
 
 use crate::{
     AssetSettings, Deployment, FunctionError, Language, Options,
-    deploy::{SCRIPT_BYTES_MAX, ensure},
-    record::{Binding, STATIC_FILE},
+    deploy::ensure,
+    record::{Binding, STATIC_FILE, StoredOptions},
 };
 
 /// Precedes the name and the source of each module. It is not part of any text in UTF-8.

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::functions::{Options, Version};
 use starling_bucket::{BucketSettings, FUNCTIONS_SUFFIX};
 use starling_proto::purge::{Catalog, kinds};
 
 pub const KIND: &str = kinds::FUNCTION.name;
+/// The variable that says which names of `env` are a [`Binding`]. Only a project sets it.
+pub(crate) const BINDINGS: &str = "STARLING_BINDINGS";
 /// The `file` of a version that has assets and no script.
 pub const STATIC_FILE: &str = "(static site)";
 
@@ -20,54 +22,6 @@ pub struct Definition {
     pub secrets: BTreeMap<String, String>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "FunctionVersion")]
-pub struct Version {
-    pub number: u64,
-    /// RFC 3339.
-    pub created_at: String,
-    #[serde(flatten)]
-    pub options: Options,
-}
-
-/// The code of a version, and how it runs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "FunctionOptions")]
-pub struct Options {
-    pub language: Language,
-    /// The name of its code in stack traces.
-    pub file: String,
-    /// The BLAKE3 hash of its code.
-    pub hash: String,
-    pub bytes: u64,
-    /// The condition for its requests. Without one it gets all that no other function takes.
-    pub when: Option<String>,
-    pub variables: BTreeMap<String, String>,
-    /// The key-value namespace behind each binding.
-    pub kv: BTreeMap<String, String>,
-    pub cpu_ms: u64,
-    pub memory_bytes: u64,
-    pub subrequests: u32,
-    pub timeout_ms: u64,
-    pub on_failure: OnFailure,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[schemars(rename = "FunctionLanguage")]
-pub enum Language {
-    JavaScript,
-    Wasm,
-}
-
-/// What a request gets when its function fails: 503, or the response that it would get without a function.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum OnFailure {
-    Error,
-    Pass,
-}
-
 /// What a name in `env` is, if not a text or a namespace.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -76,80 +30,50 @@ pub enum Binding {
     Assets,
 }
 
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            language: Language::JavaScript,
-            file: String::new(),
-            hash: String::new(),
-            bytes: 0,
-            when: None,
-            variables: BTreeMap::new(),
-            kv: BTreeMap::new(),
-            // An interpreter takes about five times as long as V8, and a framework sets itself up in its first call.
-            cpu_ms: 5_000,
-            memory_bytes: 128 << 20,
-            subrequests: 50,
-            timeout_ms: 60_000,
-            on_failure: OnFailure::Error,
-        }
-    }
+/// What the options of a stored version mean to a node.
+pub(crate) trait StoredOptions {
+    fn skips_guards(&self) -> bool;
+
+    fn is_static(&self) -> bool;
+
+    fn bindings(&self) -> BTreeMap<String, Binding>;
+
+    fn set_bindings(&mut self, bindings: &BTreeMap<String, Binding>);
+
+    /// The keys of its code and its assets in the bucket.
+    fn keys(&self, name: &str) -> Vec<String>;
+
+    /// Leaves the variables that its user has set.
+    fn hide_default(&mut self);
 }
 
-impl Options {
-    /// This variable is `false` in a version to whose requests guards apply. As a variable it survives when an earlier release edits the
-    /// record.
-    #[doc(hidden)]
-    pub const SKIP_GUARDS: &str = "STARLING_SKIP_GUARDS";
-    /// This variable is `true` in a version that has the cache in front of it. An earlier release just runs the function.
-    #[doc(hidden)]
-    pub const CACHE: &str = "STARLING_CACHE";
-    /// This variable is `true` in a version that may fetch itself. In an earlier release those fetches reach the origin.
-    #[doc(hidden)]
-    pub const PUBLIC_FETCH: &str = "STARLING_PUBLIC_FETCH";
-    /// Only a project sets this variable and the next.
-    #[doc(hidden)]
-    pub const ASSETS: &str = "STARLING_ASSETS";
-    pub(crate) const BINDINGS: &str = "STARLING_BINDINGS";
-
-    pub(crate) fn skips_guards(&self) -> bool {
+impl StoredOptions for Options {
+    fn skips_guards(&self) -> bool {
         self.variables.get(Self::SKIP_GUARDS).is_none_or(|value| value == "true")
     }
 
-    /// The id of the package with its assets.
-    pub fn assets(&self) -> Option<&str> {
-        self.variables.get(Self::ASSETS).map(String::as_str)
-    }
-
-    pub(crate) fn is_static(&self) -> bool {
+    fn is_static(&self) -> bool {
         self.file == STATIC_FILE
     }
 
-    pub(crate) fn bindings(&self) -> BTreeMap<String, Binding> {
-        self.variables
-            .get(Self::BINDINGS)
-            .and_then(|json| serde_json::from_str(json).ok())
-            .unwrap_or_default()
+    fn bindings(&self) -> BTreeMap<String, Binding> {
+        self.variables.get(BINDINGS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
-    pub(crate) fn set_bindings(&mut self, bindings: &BTreeMap<String, Binding>) {
+    fn set_bindings(&mut self, bindings: &BTreeMap<String, Binding>) {
         match bindings.is_empty() {
-            true => self.variables.remove(Self::BINDINGS),
-            false => {
-                self.variables.insert(Self::BINDINGS.to_owned(), serde_json::json!(bindings).to_string())
-            }
+            true => self.variables.remove(BINDINGS),
+            false => self.variables.insert(BINDINGS.to_owned(), serde_json::json!(bindings).to_string()),
         };
     }
 
-    /// The keys of its code and its assets in the bucket.
-    pub(crate) fn keys(&self, name: &str) -> Vec<String> {
+    fn keys(&self, name: &str) -> Vec<String> {
         self.assets().into_iter().chain([&*self.hash]).map(|id| code_key(name, id)).collect()
     }
 
-    /// Leaves the variables that its user has set.
-    pub(crate) fn hide_default(&mut self) {
+    fn hide_default(&mut self) {
         self.variables.retain(|name, value| name != Self::SKIP_GUARDS || value == "true");
-        self.variables.remove(Self::BINDINGS);
+        self.variables.remove(BINDINGS);
     }
 }
 
@@ -185,6 +109,7 @@ pub fn code_key(name: &str, hash: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use starling_api::functions::OnFailure;
     use starling_base::records::Records;
 
     use super::*;

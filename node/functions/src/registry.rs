@@ -12,8 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::functions::{NodeStatus, Status};
 use starling_base::{
     clock::{Clock, unix_ms},
     metrics::Counter,
@@ -33,12 +32,12 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    Language, Namespace, Options, Settings, Usage, Version, assets,
+    Language, Namespace, Options, Settings, Usage, assets,
     code::Files,
     metrics::Counters,
     outbound::Outbound,
     program::{Code, Program, ProgramParts},
-    record::{Definition, KIND, bucket_name, bucket_settings},
+    record::{Definition, KIND, StoredOptions, bucket_name, bucket_settings},
     store::{self, Values},
     worker::Slot,
 };
@@ -115,38 +114,6 @@ struct Selected {
 
 /// Equal keys share one value while it lives.
 struct Interned<K, V>(Mutex<HashMap<K, Weak<V>>>);
-
-/// A function in the mesh.
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Function")]
-pub struct Status {
-    pub service: String,
-    pub name: String,
-    /// The number of the current version.
-    pub version: u64,
-    /// The last ten, the oldest first.
-    pub versions: Vec<Version>,
-    /// The names of its secrets.
-    pub secrets: Vec<String>,
-    /// The sum over `nodes`.
-    pub usage: Usage,
-    /// By the names of the nodes that answered.
-    pub nodes: BTreeMap<String, NodeStatus>,
-}
-
-/// A function on one node.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "FunctionOnNode")]
-pub struct NodeStatus {
-    /// The version that takes requests.
-    pub version: u64,
-    /// Why the current version does not run.
-    pub problem: Option<String>,
-    /// The process of its first worker.
-    pub pid: Option<u32>,
-    pub worker_bytes: u64,
-    pub usage: Usage,
-}
 
 impl Functions {
     /// Keeps compiled code in `compiled_dir`. The edge knows all functions when this returns, so that no request passes one

@@ -8,10 +8,10 @@ use futures_util::{TryStreamExt, stream};
 use quick_cache::{Weighter, sync::Cache};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::functions::VALUE_BYTES_MAX;
 use starling_base::clock::unix_ms;
 use starling_bucket::{Bucket, BucketError, ByteStream, Condition, Content, File};
 
-pub const VALUE_BYTES_MAX: usize = 25 << 20;
 const KEY_BYTES_MAX: usize = 512;
 const METADATA_BYTES_MAX: usize = 1024;
 const LIST_MAX: usize = 1000;

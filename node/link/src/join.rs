@@ -6,6 +6,7 @@ use std::{io, net::SocketAddr};
 
 use libp2p_identity::Keypair;
 use starling_base::listen::ConnectionPermit;
+use starling_portable::peer_tls::owner_of;
 use starling_proto::NodeId;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
@@ -44,7 +45,7 @@ impl JoinConnection {
 
     fn over(tls: Tls, permit: Option<ConnectionPermit>) -> io::Result<Self> {
         let (stream, session) = tls.get_ref();
-        let (stream, peer) = (stream.get_ref(), tls::owner_of(session.peer_certificates()));
+        let (stream, peer) = (stream.get_ref(), owner_of(session.peer_certificates()));
         dial::prepare(stream);
         let (local, remote) = (stream.local_addr()?, stream.peer_addr()?);
         Ok(Self { peer: peer.map_err(io::Error::other)?, local, remote, tls: Box::new(tls), _permit: permit })

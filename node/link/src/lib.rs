@@ -93,7 +93,6 @@ pub use path::PathStats;
 pub use response::{Answered, Body, PendingResponse};
 pub use server::{Answering, BodySender, Reporter};
 pub use settings::{Carrier, LinkError, Peer, Settings};
-pub use tls::{mutual_tls, owner_of};
 
 use self::{auth::Authenticator, events::EventSenders, metrics::Totals, peers::Peers, settings::Limits};
 

@@ -4,9 +4,7 @@
 
 use super::{
     Access, BoxError, ServiceConnectors,
-    addresses::Addresses,
     connector::{Opened, Wanted},
-    dial::Dialer,
     error::FetchErrorKind,
     exchange::Connection,
     framing,
@@ -22,6 +20,7 @@ use super::{
 };
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
+use starling_portable::dial::{Addresses, Dialer, Gate};
 use starling_proto::FieldList;
 use std::{
     collections::{HashMap, VecDeque},
@@ -112,7 +111,7 @@ impl Connections {
             warm_connections: settings.warm_connections.unwrap_or(usize::from(!place.is_local())),
             last_kept: Mutex::default(),
             place,
-            dialer: Dialer::new(addresses, access.reach),
+            dialer: Dialer::new(addresses, access.reach.map(|reach| Box::new(reach) as Box<dyn Gate>)),
             connectors: access.connectors,
             tls,
             idle: Mutex::default(),

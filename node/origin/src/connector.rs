@@ -3,37 +3,22 @@
 use std::{
     io,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;
 use starling_proto::FieldList;
-use tokio::net::TcpStream;
+pub use starling_proto::connector::{SCHEMES, Wanted};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
 pub use super::stream::Carrier;
-use super::{addresses::Addresses, dial::Dialer};
 
 /// The level of rules from which nodes know connectors.
 pub const LEVEL: u8 = 3;
-
-/// Each scheme of such an origin, with that of the server behind the connector.
-pub const SCHEMES: [(&str, &str); 3] =
-    [("connector", "http"), ("connector+https", "https"), ("connector+h2c", "h2c")];
-
-/// The connection that a service needs.
-#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
-pub struct Wanted {
-    pub connector: String,
-    pub service: String,
-    /// `http`, `https` or `h2c`.
-    pub scheme: String,
-}
 
 /// A connection that the server behind a connector has accepted.
 pub struct Opened {
@@ -145,22 +130,6 @@ impl Connectors {
 
     pub(super) async fn open(&self, wanted: Wanted) -> io::Result<Opened> {
         self.0.get().ok_or_else(|| io::Error::other("this node takes no connectors"))?.open(wanted).await
-    }
-}
-
-/// Dials the server behind a connector as a node dials an origin: at its addresses in turn, and without waiting for a resolver.
-pub struct TargetDialer(Dialer);
-
-impl TargetDialer {
-    pub fn new(host: &str, port: u16) -> Self {
-        const TTL_MAX: Duration = Duration::from_secs(60);
-        Self(Dialer::new(Addresses::new(host, port, TTL_MAX, TaskTracker::new()), None))
-    }
-
-    /// The caller bounds the time.
-    #[starling_base::boxed]
-    pub async fn dial(&self) -> io::Result<TcpStream> {
-        self.0.dial().await
     }
 }
 

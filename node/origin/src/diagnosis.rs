@@ -1,8 +1,9 @@
 //! The problems of an origin that visitors' requests do not explain: those of its name and of the node's credentials.
 
 use starling_base::problem::Problem;
+use starling_portable::dial::NameFault;
 
-use super::{addresses::NameFault, member::Member};
+use super::member::Member;
 
 /// Why an origin serves this node no request at all.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@
 //!    it (`whereabouts`).
 //! 2. The request gets a permit for that origin (`queue`). Running and waiting requests are both bounded. A download
 //!    loses its permit when its reader pauses (`paused`).
-//! 3. It is sent on a usable pooled connection or a new one (`connections`, `addresses`, `dial`, `tls`), as HTTP/1.1 or HTTP/2
+//! 3. It is sent on a usable pooled connection or a new one (`connections`, `tls`), as HTTP/1.1 or HTTP/2
 //!    (`exchange`, `http1`, `http2`, `sharing`).
 //! 4. The head is accepted only if its framing is unambiguous (`framing`). The body is streamed, and truncation is an
 //!    error ([`ResponseBody`]).
@@ -48,16 +48,13 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod absence;
 mod access;
-mod addresses;
 mod attempts;
 mod breaker;
 mod budget;
 mod connections;
 pub mod connector;
 mod diagnosis;
-mod dial;
 mod digest;
 mod error;
 mod exchange;

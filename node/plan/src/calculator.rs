@@ -3,10 +3,13 @@
 use std::{collections::BTreeMap, io, ops::Index};
 
 use serde_json::Value;
+use starling_api::plan::{
+    questions::Question,
+    report::{UsedInput, rounded},
+};
 
 use crate::{
     Curve, Input, Observed, Plan, Source, Table, capacity, hit_ratio, latency, multi_cdn, pops, push_or_pull,
-    report::{UsedInput, rounded},
 };
 
 pub const CALCULATORS: [Calculator; 6] = [
@@ -23,9 +26,7 @@ pub(crate) const MONTH_S: f64 = 30.0 * DAY_S;
 const CURVE_STEPS: u8 = 20;
 
 pub struct Calculator {
-    pub name: &'static str,
-    pub about: &'static str,
-    pub inputs: &'static [Input],
+    pub question: Question,
     pub(crate) compute: fn(&Values, &Observed) -> Result<Plan, PlanError>,
     /// Each curve varies an input, and shows figures of one unit.
     pub(crate) curves: &'static [(&'static str, &'static [&'static str])],
@@ -47,17 +48,19 @@ pub(crate) struct Values(BTreeMap<&'static str, (f64, String)>);
 
 impl Calculator {
     pub fn named(name: &str) -> Option<&'static Self> {
-        CALCULATORS.iter().find(|calculator| calculator.name == name)
+        CALCULATORS.iter().find(|calculator| calculator.question.name == name)
     }
 
     /// Computes the plan. Stated inputs outrank observed ones.
     pub fn run(&self, stated: &BTreeMap<String, String>, observed: &Observed) -> Result<Plan, PlanError> {
-        if let Some(name) = stated.keys().find(|name| self.inputs.iter().all(|input| input.name != *name)) {
-            let names: Vec<_> = self.inputs.iter().map(|input| input.name).collect();
+        if let Some(name) =
+            stated.keys().find(|name| self.question.inputs.iter().all(|input| input.name != *name))
+        {
+            let names: Vec<_> = self.question.inputs.iter().map(|input| input.name).collect();
             return Err(PlanError::input(name, format!("the inputs are {}", names.join(", "))));
         }
         let (mut values, mut inputs) = (Values(BTreeMap::new()), Vec::new());
-        for input in self.inputs {
+        for input in self.question.inputs {
             let is_valid = |value: &&Value| value.as_f64().is_none_or(|number| input.check(number).is_ok());
             let (value, source) =
                 match (stated.get(input.name), observed.inputs.get(input.name).filter(is_valid)) {
@@ -79,11 +82,12 @@ impl Calculator {
             }
         }
         plan.notes.extend(observed.notes.iter().cloned());
-        Ok(Plan { plan: self.name.into(), inputs, ..plan })
+        Ok(Plan { plan: self.question.name.into(), inputs, ..plan })
     }
 
     fn curve(&self, values: &Values, name: &'static str, figures: &[&str]) -> Result<Curve, PlanError> {
-        let input = self.inputs.iter().find(|input| input.name == name).expect("a curve varies an input");
+        let input =
+            self.question.inputs.iter().find(|input| input.name == name).expect("a curve varies an input");
         let ((from, to), mut values) = (input.range, values.clone());
         let is_logarithmic = from > 0.0 && to / from >= 100.0;
         let (mut columns, mut rows) = (vec![(name, input.unit)], Vec::new());

@@ -1,33 +1,15 @@
 //! Bandwidth, storage and nodes for a given traffic.
 
+use starling_api::plan::questions;
+
 use crate::{
     Calculator, Observed, Plan, PlanError,
-    Unit::{BitsPerSecond, Bytes, Count, Gigabytes, Millis, Percent},
+    Unit::{BitsPerSecond, Bytes, Count, Gigabytes},
     calculator::{DAY_S, MONTH_S, Values},
-    input::number,
 };
 
 pub(crate) const CALCULATOR: Calculator = Calculator {
-    name: "capacity",
-    about: "Size bandwidth, storage and nodes",
-    inputs: &[
-        number("rate", Count, "10000", (1.0, 1e7), "The mean requests a second"),
-        number("users", Count, "0", (0.0, 1e8), "The daily users; above 0, they replace rate"),
-        number("user_requests", Count, "100", (1.0, 1e4), "The requests of a user in a day"),
-        number("response_size", Bytes, "100kB", (1e2, 1e9), "The mean size of a response"),
-        number("peak_factor", Count, "3", (1.0, 100.0), "The peak rate divided by the mean"),
-        number("catalogue", Bytes, "1TB", (1e6, 1e16), "The size of all objects"),
-        number("hot_share", Percent, "20", (0.0, 100.0), "The share of the catalogue that a PoP holds"),
-        number("hit_ratio", Percent, "95", (0.0, 100.0), "The share of hits"),
-        number("byte_hit_ratio", Percent, "95", (0.0, 100.0), "The share of bytes that come from a cache"),
-        number("pop_count", Count, "10", (1.0, 300.0), "The PoPs, which share the traffic equally"),
-        number("node_cores", Count, "8", (1.0, 128.0), "The cores of a node"),
-        number("node_gbits", Count, "10", (1.0, 400.0), "The Gbit/s of a node"),
-        number("utilisation", Percent, "60", (10.0, 100.0), "The highest use of a node's cores and network"),
-        // These two are over twice a hit over TLS and a stored miss in the package of 0.4.0. A slow core or build needs more.
-        number("hit_cpu", Millis, "0.036", (0.005, 0.5), "The CPU time of a hit"),
-        number("miss_cpu", Millis, "0.26", (0.02, 2.0), "The CPU time of a miss"),
-    ],
+    question: questions::CAPACITY,
     compute,
     curves: &[("peak_factor", &["nodes"]), ("byte_hit_ratio", &["origin_bandwidth", "origin_saved"])],
 };

@@ -1,36 +1,17 @@
 //! The hit ratio of a cache. A log is replayed; without one, requests are taken to be random and to follow Zipf's law.
 
+use starling_api::plan::{questions, report::rounded};
 use starling_outcomes::advice::Advice;
 
 use crate::{
     Calculator, Observed, Plan, PlanError, Table,
-    Unit::{Bytes, Count, Percent, Seconds, Text},
+    Unit::{Count, Percent, Seconds, Text},
     calculator::{DAY_S, Values},
-    input::number,
     replay,
-    report::rounded,
 };
 
 pub(crate) const CALCULATOR: Calculator = Calculator {
-    name: "hit-ratio",
-    about: "Predict the hit ratio by cache size and lifetime, and rank the changes that raise it",
-    inputs: &[
-        number("memory", Bytes, "64MiB", (1e6, 1e12), "The memory tier"),
-        number("disk", Bytes, "10GiB", (0.0, 2e11), "The disk tier"),
-        number(
-            "lifetime",
-            Seconds,
-            "1h",
-            (1.0, 1e7),
-            "The lifetime; for a log, of content that has none yet",
-        ),
-        number("object_size", Bytes, "100kB", (1e2, 1e9), "The mean size; for a log, of objects without one"),
-        number("head_size", Bytes, "200", (0.0, 4096.0), "The size of a response's header fields"),
-        number("rate", Count, "1000", (1.0, 1e7), "The mean requests a second; a log has its own"),
-        number("objects", Count, "1000000", (10.0, 1e9), "The number of objects; a log has its own"),
-        number("skew", Count, "0.9", (0.0, 1.5), "The exponent of Zipf's law; a log has its own"),
-        number("changes", Count, "10000", (0.0, 1e6), "The objects that change in a day; a log has its own"),
-    ],
+    question: questions::HIT_RATIO,
     compute,
     curves: &[("memory", &["hit_ratio"]), ("disk", &["hit_ratio"]), ("lifetime", &["hit_ratio"])],
 };

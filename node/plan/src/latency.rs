@@ -1,29 +1,16 @@
 //! The steps of a first request, without and with a CDN.
 
+use starling_api::plan::{questions, report::rounded};
+
 use crate::{
     Calculator, Observed, Plan, PlanError, Table,
-    Unit::{Count, Kilometres, Millis, Percent, Text},
+    Unit::{Millis, Text},
     calculator::Values,
-    input::number,
     places,
-    report::rounded,
 };
 
 pub(crate) const CALCULATOR: Calculator = Calculator {
-    name: "latency",
-    about: "Show the steps of a request without and with a CDN",
-    inputs: &[
-        number("origin_rtt", Millis, "160", (0.0, 400.0), "The round trip to the origin"),
-        number("pop_rtt", Millis, "10", (0.0, 100.0), "The round trip to the PoP"),
-        number("origin_distance", Kilometres, "0", (0.0, 20_000.0), "Above 0, it replaces origin_rtt"),
-        number("pop_distance", Kilometres, "0", (0.0, 5_000.0), "Above 0, it replaces pop_rtt"),
-        number("origin_time", Millis, "50", (0.0, 1000.0), "The time that the origin works"),
-        number("hit_ratio", Percent, "90", (0.0, 100.0), "The share of hits"),
-        number("dns", Millis, "50", (0.0, 200.0), "The DNS lookup without a CDN"),
-        number("cdn_dns", Millis, "20", (0.0, 200.0), "The DNS lookup with a CDN"),
-        number("tls_trips", Count, "1", (0.0, 2.0), "The round trips of TLS without a CDN"),
-        number("cdn_tls_trips", Count, "1.5", (0.0, 2.0), "The round trips of TLS with a CDN"),
-    ],
+    question: questions::LATENCY,
     compute,
     curves: &[("hit_ratio", &["without_cdn", "with_cdn"])],
 };

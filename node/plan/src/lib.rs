@@ -4,7 +4,6 @@
 mod calculator;
 mod capacity;
 mod hit_ratio;
-mod input;
 mod latency;
 mod multi_cdn;
 mod observed;
@@ -12,14 +11,16 @@ mod places;
 mod pops;
 mod push_or_pull;
 mod replay;
-mod report;
 #[cfg(test)]
 mod tests;
 
+pub use starling_api::plan::{
+    input::{Input, Unit},
+    report::{Change, Curve, Figure, Plan, Source, Table},
+};
+
 pub use self::{
     calculator::{CALCULATORS, Calculator, PlanError},
-    input::{Input, Unit},
     observed::Observed,
     replay::{Log, LogReader},
-    report::{Change, Curve, Figure, Plan, Source, Table},
 };

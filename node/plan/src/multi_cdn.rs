@@ -1,25 +1,15 @@
 //! The downtime with one CDN and with several.
 
+use starling_api::plan::questions;
+
 use crate::{
     Calculator, Observed, Plan, PlanError,
     Unit::{Count, Percent, Seconds},
     calculator::{MONTH_S, Values},
-    input::number,
 };
 
 pub(crate) const CALCULATOR: Calculator = Calculator {
-    name: "multi-cdn",
-    about: "Compare the downtime of one CDN with that of several",
-    inputs: &[
-        number("availability", Percent, "99.95", (99.0, 100.0), "The availability of the first CDN"),
-        number("other_availability", Percent, "99.95", (99.0, 100.0), "The availability of each other CDN"),
-        number("other_cdns", Count, "1", (1.0, 4.0), "The number of other CDNs"),
-        number("incidents", Count, "1", (0.1, 10.0), "The outages of the first CDN in 30 days"),
-        number("check_interval", Seconds, "30", (1.0, 90.0), "The time between health checks"),
-        number("failed_checks", Count, "3", (1.0, 10.0), "The failed checks before a switch"),
-        number("dns_ttl", Seconds, "60", (0.0, 600.0), "The lifetime of DNS answers"),
-        number("rate", Count, "10000", (1.0, 1e7), "The mean requests a second"),
-    ],
+    question: questions::MULTI_CDN,
     compute,
     curves: &[("dns_ttl", &["downtime_one", "downtime_several"])],
 };

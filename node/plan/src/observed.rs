@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use starling_analytics::{TopReport, TrafficReport};
+use starling_api::plan::report::rounded;
 
-use crate::{Log, Source, places::Place, report::rounded};
+use crate::{Log, Source, places::Place};
 
 #[derive(Default)]
 pub struct Observed {

@@ -1,27 +1,15 @@
 //! The PoP and the shield for a visitor, and the city whose PoP would help most.
 
+use starling_api::plan::{questions, report::rounded};
+
 use crate::{
     Calculator, Curve, Observed, Plan, PlanError, Table,
     Unit::{Count, Millis, Percent, Text},
     calculator::Values,
-    input::words,
     places::{CITIES, Place, RTT_FORMULA},
-    report::rounded,
 };
 
-pub(crate) const CALCULATOR: Calculator = Calculator {
-    name: "pops",
-    about: "Find the nearest PoP and shield for a place, and the city for the next PoP",
-    inputs: &[
-        words("place", "Sydney", "The visitor's city, an airport's code, or NAME@LATITUDE/LONGITUDE"),
-        words("pops", "London,New York,Tokyo", "The places of the PoPs, with commas between them"),
-        words("origin", "New York", "The place of the origin"),
-        words("content", "static", "The kind of content: static, video, page, api or personal"),
-        words("visitors", "world", "Countries or places with their weights, such as DE=60,Tokyo=40"),
-    ],
-    compute,
-    curves: &[],
-};
+pub(crate) const CALCULATOR: Calculator = Calculator { question: questions::POPS, compute, curves: &[] };
 
 const NEAR_MS: f64 = 50.0;
 const ADDED_MAX: usize = 8;

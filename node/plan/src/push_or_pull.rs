@@ -1,31 +1,16 @@
 //! Whether to copy content to every PoP in advance, or to fetch it on demand.
 
+use starling_api::plan::questions;
+
 use crate::{
     Calculator, Observed, Plan, PlanError,
-    Unit::{Bytes, Count, Seconds},
+    Unit::{Bytes, Count},
     calculator::{DAY_S, Values},
     hit_ratio::Popularity,
-    input::number,
 };
 
 pub(crate) const CALCULATOR: Calculator = Calculator {
-    name: "push-or-pull",
-    about: "Compare pushing content with fetching it on demand",
-    inputs: &[
-        number("objects", Count, "100000", (10.0, 1e9), "The number of objects"),
-        number("object_size", Bytes, "500kB", (1e2, 1e10), "The mean size of an object"),
-        number("changes", Count, "1000", (0.0, 1e6), "The objects that change in a day"),
-        number("rate", Count, "1000", (1.0, 1e7), "The mean requests a second"),
-        number(
-            "skew",
-            Count,
-            "0.9",
-            (0.0, 1.5),
-            "The exponent of Zipf's law; at 0 all objects are as popular",
-        ),
-        number("pop_count", Count, "10", (1.0, 300.0), "The PoPs, which share the traffic equally"),
-        number("lifetime", Seconds, "1h", (1.0, 1e7), "The lifetime of a pulled object"),
-    ],
+    question: questions::PUSH_OR_PULL,
     compute,
     curves: &[
         ("lifetime", &["push_storage", "pull_storage"]),

@@ -51,9 +51,9 @@ fn the_defaults_give_the_worked_examples() {
 #[test]
 fn every_figure_has_a_formula_and_a_value_over_the_range_of_every_input() {
     for calculator in &CALCULATORS {
-        for input in calculator.inputs.iter().filter(|input| input.unit != Unit::Text) {
+        for input in calculator.question.inputs.iter().filter(|input| input.unit != Unit::Text) {
             for end in [input.range.0, input.range.1] {
-                let plan = plan(calculator.name, &[(input.name, &end.to_string())]);
+                let plan = plan(calculator.question.name, &[(input.name, &end.to_string())]);
                 let is_whole = |figure: &Figure| !figure.formula.is_empty() && !figure.value.is_null();
                 assert!(plan.figures.iter().all(is_whole) && !plan.curves.is_empty(), "{} {end}", input.name);
             }
@@ -108,7 +108,7 @@ fn places_and_counts_are_read_as_people_write_them() {
 fn an_availability_keeps_its_nines_and_curves_have_round_steps() {
     let several = plan("multi-cdn", &[("availability", "99.99"), ("check_interval", "5"), ("dns_ttl", "20")]);
     assert_eq!(Unit::Percent.show(&several.number("availability_several").into()), "99.9986 %");
-    for curve in CALCULATORS.iter().flat_map(|calculator| plan(calculator.name, &[]).curves) {
+    for curve in CALCULATORS.iter().flat_map(|calculator| plan(calculator.question.name, &[]).curves) {
         let Table { title, columns, rows, .. } = curve.table;
         let steps: Vec<_> = rows.iter().map(|row| columns[0].1.show(&row[0]).replace(".0 ", " ")).collect();
         let is_round = |step: &String| !step.contains('.') || step.starts_with("0.") || step.contains(".5 ");

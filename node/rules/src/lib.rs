@@ -8,7 +8,6 @@ pub mod constants;
 pub mod facts;
 pub mod geo;
 pub mod index;
-pub mod json;
 pub mod language;
 pub mod list;
 pub mod mask;
@@ -17,7 +16,6 @@ pub mod rate;
 pub mod redirects;
 pub mod search;
 pub mod signature;
-pub mod table;
 pub mod template;
 
 /// A condition on a request or its response.

@@ -6,7 +6,6 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use starling_base::grant_format;
 use starling_edge::ServiceSettings;
 use starling_origin::reach::{Claims, Directory, Nodes, Reach, Reserved, Server};
 use starling_proto::{
@@ -18,7 +17,8 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-pub use starling_base::shares::Shares;
+use starling_api::grant_format;
+pub use starling_api::{grants::Right, shares::Shares};
 
 /// Each field merges by itself after a partition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,34 +38,12 @@ pub struct GrantRecord {
     pub shares: Shares,
 }
 
-/// A part of a grant that follows the definitions of administrators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
-    Domains,
-    Servers,
-    OriginHosts,
-    Lists,
-}
-
-impl Right {
-    pub const ALL: [Self; 4] = [Self::Domains, Self::Servers, Self::OriginHosts, Self::Lists];
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Domains => "domains",
-            Self::Servers => "servers",
-            Self::OriginHosts => "origin_hosts",
-            Self::Lists => "lists",
-        }
-    }
-
-    pub fn named_by(self, settings: &ServiceSettings) -> BTreeSet<String> {
-        match self {
-            Self::Domains => settings.named_domains(),
-            Self::Servers => settings.named_servers(),
-            Self::OriginHosts => settings.named_origin_hosts(),
-            Self::Lists => settings.named_lists(),
-        }
+pub fn named_by(right: Right, settings: &ServiceSettings) -> BTreeSet<String> {
+    match right {
+        Right::Domains => settings.named_domains(),
+        Right::Servers => settings.named_servers(),
+        Right::OriginHosts => settings.named_origin_hosts(),
+        Right::Lists => settings.named_lists(),
     }
 }
 

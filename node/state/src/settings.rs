@@ -1,8 +1,7 @@
 //! The settings of the mesh as records. Each holds the TOML of one section, and has a history like that of a service.
 
 use futures_util::future::BoxFuture;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+pub use starling_api::settings::{Departure, DepartureState};
 use starling_base::records::{EditError, Records};
 use starling_proto::{
     NodeId,
@@ -37,40 +36,6 @@ pub struct Checked {
     pub sections: Vec<(&'static str, String)>,
     /// What is valid, but does not work in this mesh yet.
     pub warnings: Vec<String>,
-}
-
-/// One way in which a node does not simply follow a section.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct Departure {
-    pub node: String,
-    pub section: String,
-    pub state: DepartureState,
-    /// It holds no secret.
-    pub text: String,
-    /// It may quote a value, so only an unrestricted `admin` token sees it.
-    pub detail: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum DepartureState {
-    /// The node's file sets keys that the mesh does not.
-    Added,
-    /// The node's file gives keys other values than the mesh.
-    Overridden,
-    /// The node has not finished applying the section.
-    Pending,
-    /// The node cannot apply the section, and keeps trying.
-    #[serde(other)]
-    Failed,
-}
-
-impl Departure {
-    pub fn new(node: &str, section: &str, state: DepartureState, text: String) -> Self {
-        Self { node: node.to_owned(), section: section.to_owned(), state, text, detail: None }
-    }
 }
 
 /// The versions of a section, the oldest first, and the number of the one in effect.

@@ -10,10 +10,10 @@ use std::{
 
 use parking_lot::Mutex;
 use serde::Deserialize;
+use starling_api::shares::Shares;
 use starling_base::{
     clock::unix_ms,
     records::{Commit, CommitError},
-    shares::Shares,
     text::size,
     tokens::person_of,
 };

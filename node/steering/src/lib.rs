@@ -6,9 +6,10 @@ mod policy;
 mod settings;
 mod table;
 
+pub use starling_api::steering::{Role, ScopeReport, ServiceReport, Share, SteeringReport};
+
 pub use self::{
     driver::Driver,
-    policy::{Role, Share},
     settings::{CdnSettings, Settings},
-    table::{ScopeReport, ServiceReport, Steering, SteeringReport},
+    table::Steering,
 };

@@ -9,8 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::steering::{Role, Share};
 use starling_rum::{Audience, Scope, Speeds};
 
 use crate::Settings;
@@ -24,37 +23,6 @@ const SETTLE_MS: u64 = 60_000;
 const SHARE_ASSUMED: u32 = 50;
 /// The most that this mesh takes of one scope has such steps, so that it does not follow each new sample.
 const CAP_STEP: usize = 50;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "CdnShare")]
-pub struct Share {
-    /// The name of the CDN.
-    pub cdn: String,
-    /// The thousandths of the visitors that it gets.
-    pub permille: u32,
-    /// Why it gets them.
-    pub role: Role,
-    /// The 75th percentile of its times for these visitors, if there are enough.
-    pub p75_ms: Option<u32>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "CdnRole")]
-pub enum Role {
-    /// It is the cheapest of the fast CDNs that have room.
-    Preferred,
-    /// It gets its weight, or what its commitment has paid for.
-    Committed,
-    /// It is this mesh, which has no capacity for more.
-    Full,
-    /// Another CDN is as fast and not dearer.
-    Standby,
-    /// Another CDN is clearly faster.
-    Slow,
-    /// It fails its health checks.
-    Down,
-}
 
 pub(crate) struct Inputs<'a> {
     /// In the order of the settings.

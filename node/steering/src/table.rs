@@ -10,8 +10,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Method, Response};
 use ipnet::IpNet;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::steering::{ScopeReport, ServiceReport, SteeringReport};
 use starling_base::{
     handler::Request,
     metrics::{Collector, Scrape, expose},
@@ -45,34 +44,6 @@ pub(crate) struct Plan {
     /// The CDNs whose first check has not ended, in the order of the settings.
     pub unchecked: Vec<bool>,
     pub limit: Option<u32>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Steering")]
-pub struct SteeringReport {
-    /// The services that have several CDNs.
-    pub services: Vec<ServiceReport>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "SteeredService")]
-pub struct ServiceReport {
-    pub service: String,
-    /// The names that DNS steers.
-    pub names: Vec<String>,
-    /// Why each unhealthy CDN is so.
-    pub problems: BTreeMap<String, String>,
-    /// The world, and the countries and networks that have enough measurements of their own.
-    pub scopes: Vec<ScopeReport>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "SteeredVisitors")]
-pub struct ScopeReport {
-    /// `world`, a country such as `DE`, or a network such as `AS64500`.
-    pub visitors: String,
-    /// In the order of preference.
-    pub shares: Vec<Share>,
 }
 
 impl Steering {

@@ -1,21 +1,12 @@
 //! Which files of a rule set are loaded, and in which order.
 
-/// Where Debian keeps the setup files of the rules in `/usr/share/modsecurity-crs`. Pass the files of both directories.
-pub const DEBIAN_SETUP: &str = "/etc/modsecurity/crs";
+use starling_inputs::waf::SETUP_EXAMPLE;
+pub use starling_inputs::waf::{DEBIAN_SETUP, is_rule_file};
 
 const SETUP: &str = "crs-setup.conf";
-const SETUP_EXAMPLE: &str = "crs-setup.conf.example";
 const INITIALIZATION: &str = "rules/REQUEST-901-INITIALIZATION.conf";
 
 pub type File<'a> = (&'a str, &'a [u8]);
-
-/// Whether [`RuleSet::compile`](crate::RuleSet::compile) may need the file at this path, which is relative to the
-/// directory of the set.
-pub fn is_rule_file(path: &str) -> bool {
-    let is_hidden = |part: &str| part.starts_with('.') && part != ".";
-    let is_aside = |part| is_hidden(part) || matches!(part, "docs" | "tests" | "util");
-    [".conf", ".data", SETUP_EXAMPLE].iter().any(|end| path.ends_with(end)) && !path.split('/').any(is_aside)
-}
 
 /// The files with directives, in the order that the Core Rule Set prescribes.
 pub fn in_order<'a>(files: &[File<'a>]) -> Vec<File<'a>> {

@@ -51,12 +51,14 @@ const UNUSED_FEATURES: &[(&str, &[&str])] = &[
     ("chrono", &["alloc", "clock", "default", "iana-time-zone", "now", "oldtime", "std"]),
     ("chrono", &["js-sys", "wasm-bindgen", "wasmbind", "winapi", "windows-link"]),
     ("futures-util", &["channel", "futures-channel", "futures-io", "io", "memchr"]),
+    ("idna", &["default"]),
     ("nix", &["default", "ioctl", "mount", "net"]),
     ("quinn", &["futures-io"]),
     ("quinn-proto", &["bloom", "ring"]),
     ("regex-automata", &["dfa-build", "dfa-search"]),
     ("serde_json", &["raw_value"]),
     ("tokio", &["test-util"]),
+    ("url", &["default"]),
 ];
 
 #[test]
@@ -80,14 +82,14 @@ fn proto_depends_on_pure_crates_only() {
 
 /// A dependency that is missing there may get other features, and be compiled again, under `cargo test -p`.
 #[test]
-fn the_features_crate_lists_every_dependency_but_rocksdb_and_the_fuzzer() {
+fn the_features_crate_lists_every_dependency_but_rocksdb_windows_and_the_fuzzer() {
     let (all, listed) = (manifest("Cargo.toml"), manifest("node/features/Cargo.toml"));
     let all = all["workspace"]["dependencies"].as_table().expect("it has dependencies").keys();
     let is_listed = |name: &str| {
         ["dependencies", "build-dependencies"].iter().any(|kind| listed[*kind].get(name).is_some())
     };
     let missing: Vec<_> = all.filter(|name| !name.starts_with("starling") && !is_listed(name)).collect();
-    assert_eq!(missing, ["libfuzzer-sys", "librocksdb-sys", "lz4-sys", "rocksdb"]);
+    assert_eq!(missing, ["libfuzzer-sys", "librocksdb-sys", "lz4-sys", "rocksdb", "windows-sys"]);
 }
 
 /// Cargo unifies features among the packages of one command. So tests compile code that needs a feature which its crate

@@ -5,12 +5,13 @@ use std::time::Duration;
 use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
+use starling_api::{
+    route_aliases::add_route_aliases,
+    routes::{DrainBody, DrainStatus, FlowsReport, RoutesReport},
+};
 use starling_proto::traffic::Advert;
 
-use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, FlowsReport, JsonBody, RoutesReport,
-    add_route_aliases, calls::NodeCall,
-};
+use super::{AdminState, Answer, Api, ApiError, JsonBody, calls::NodeCall};
 
 /// The time until a drain has begun or is staged.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

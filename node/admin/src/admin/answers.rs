@@ -2,12 +2,13 @@
 
 use futures_util::{FutureExt, future::BoxFuture};
 use serde_json::{Value, json};
+use starling_api::why::TrialRequest;
 use starling_proto::NodeId;
 use starling_state::audit::AuditFilter;
 use starling_telemetry::recent::Search;
 
 use super::{
-    AdminState, Answer, ExaminationRequest, TrialRequest,
+    AdminState, Answer, ExaminationRequest,
     announce::DrainCall,
     audit_log,
     calls::{NodeCall, UNKNOWN_REQUEST},

@@ -6,8 +6,8 @@ use std::{
 };
 
 use axum::Json;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::audit::AuditReport;
 use starling_base::access_log::timestamp;
 use starling_proto::{members::Status, roster::Lagging};
 use starling_state::audit::{AuditEntry, AuditFilter};
@@ -21,14 +21,6 @@ const COPIES: usize = 2;
 const COPIES_PER_CALL: usize = 1_000;
 /// The pause after sending copies, in which a burst forms one batch.
 const COPY_PAUSE: Duration = Duration::from_millis(100);
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct AuditReport {
-    /// The newest first. The last id is the `before` of the next page.
-    pub entries: Vec<AuditEntry>,
-    /// The nodes that did not answer. Other nodes may have copies of their entries.
-    pub missing: Vec<String>,
-}
 
 pub(super) async fn list(
     api: Api,

@@ -4,13 +4,14 @@ use std::{net::IpAddr, time::Duration};
 
 use axum::{Json, extract::Path};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use starling_anycast::blackhole::{BLACKHOLES_MAX, Blackhole, KIND};
+use starling_api::routes::{BlackholeStatus, Blackholes, RoutesReport};
 use starling_base::access_log::timestamp;
 use starling_proto::{ticket::Claim, traffic::PopName};
 use tokio::time::{Instant, sleep};
 
-use super::{Answer, Api, ApiError, JsonBody, RoutesReport, audit, overview::ReportCall};
+use super::{Answer, Api, ApiError, JsonBody, audit, overview::ReportCall};
 
 const DURATION_MS: u64 = 3_600_000;
 const DURATION_MS_MAX: u64 = 30 * 86_400_000;
@@ -24,23 +25,6 @@ pub(super) struct NewBlackhole {
     duration_ms: Option<u64>,
     /// Only this PoP announces it: `pop` or `region/pop`.
     pop: Option<String>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct Blackholes {
-    pub blackholes: Vec<BlackholeStatus>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct BlackholeStatus {
-    pub address: IpAddr,
-    pub pop: Option<String>,
-    /// Its end, in RFC 3339.
-    pub until: String,
-    /// The nodes that announce it.
-    pub announced: Vec<String>,
-    /// The nodes that announce its prefix without it, because of `prefixes_max` or an earlier release.
-    pub lacking: Vec<String>,
 }
 
 pub(super) async fn list(api: Api) -> Json<Blackholes> {

@@ -16,6 +16,7 @@ use starling_proto::{
     NodeId,
     members::{Member, Status, View},
     roster::Lagging,
+    text::span,
     ticket::Claim,
     wire::{Call, Reply},
 };
@@ -192,15 +193,5 @@ fn read<C: NodeCall>(json: Result<Bytes, CallError>) -> Result<C::Reply, CallErr
         Ok(json) => serde_json::from_slice(&json).map_err(|error| CallError::Unreadable(error.to_string())),
         Err(CallError::Failed(why)) if why == UNKNOWN_REQUEST => Err(CallError::EarlierRelease),
         Err(error) => Err(error),
-    }
-}
-
-/// A duration, rounded down to the unit that people would use.
-pub fn span(ms: u64) -> String {
-    match ms / 1_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
     }
 }

@@ -1,39 +1,14 @@
 //! `/v1/certificates`: lists certificates, and uploads them to all nodes. No response contains a private key.
 
-use std::time::Duration;
-
 use axum::{
     Json,
     extract::{Path, Request},
 };
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::certificates::{CERTIFICATE_TIMEOUT, CertificateList, CertificateSet};
 use starling_origin::visitor::certified_names;
 use starling_proto::HostPattern;
 
-use super::{
-    Answer, Api, ApiError, CertificateStatus, PendingCertificate, Permit, audit, extract::body_of,
-    grants::domains::Domains,
-};
-
-/// The node works this long at most on a change of a certificate.
-pub const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The result of a change.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CertificateSet {
-    pub name: String,
-    /// The nodes that could not be reached, each with the reason. They catch up by themselves once they are reachable.
-    pub missed: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct CertificateList {
-    pub certificates: Vec<CertificateStatus>,
-    #[serde(default)]
-    #[schemars(!default)]
-    pub pending: Vec<PendingCertificate>,
-}
+use super::{Answer, Api, ApiError, Permit, audit, extract::body_of, grants::domains::Domains};
 
 pub(super) async fn list(api: Api, permit: Permit) -> Json<CertificateList> {
     let mut certificates = api.state.certificates.list();

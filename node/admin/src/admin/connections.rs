@@ -28,6 +28,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use parking_lot::Mutex;
+use starling_api::VERSION_FIELD;
 use starling_base::listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit};
 use starling_proto::traffic::Prefix;
 use tokio::{
@@ -343,6 +344,7 @@ async fn answer(
     let mut response = TowerToHyperService::new(router).call(request).await?;
     if is_of_api {
         response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        response.headers_mut().insert(VERSION_FIELD, HeaderValue::from_static(env!("CARGO_PKG_VERSION")));
     }
     Ok(response)
 }

@@ -7,8 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::StatusCode;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::error::{ErrorBody, ErrorDetail};
 use starling_base::{
     records::{CommitError, EditError},
     tokens::Author,
@@ -28,22 +27,6 @@ pub struct ApiError {
     pub status: StatusCode,
     pub code: &'static str,
     pub message: String,
-    pub field: Option<String>,
-}
-
-/// The body of an error response.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Error")]
-pub struct ErrorBody {
-    pub error: ErrorDetail,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ErrorDetail {
-    /// A stable identifier that programs can match.
-    pub code: String,
-    pub message: String,
-    /// The field or parameter that is invalid.
     pub field: Option<String>,
 }
 

@@ -13,6 +13,7 @@ use http::header;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
+use starling_api::functions::{FunctionChange, FunctionsReport};
 use starling_base::clock::unix_ms;
 use starling_functions::{
     Deployment, Edit, Entry, FunctionError, Functions, KeyList, Namespace, NodeStatus, Project, Status,
@@ -38,23 +39,6 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
 /// A node reports a function that takes longer as still loading.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const BYTES: &str = "application/octet-stream";
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct FunctionsReport {
-    pub functions: Vec<Status>,
-    pub missing: Vec<Missing>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct FunctionChange {
-    pub service: String,
-    pub name: String,
-    /// The current version. A deleted function has none.
-    pub version: Option<u64>,
-    /// The nodes that have made the change.
-    pub nodes: Vec<String>,
-    pub missing: Vec<Missing>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

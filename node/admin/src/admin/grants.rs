@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::Deserialize;
+pub use starling_api::grants::ServiceGrant;
 use starling_origin::reach::Entry;
 use starling_proto::{purge::kinds::GRANT, ticket::is_name};
 use starling_state::grants::{Right, Shares};
 
-use self::current::Definitions;
-pub use self::current::ServiceGrant;
+use self::current::{Definitions, grant_of};
 use super::{Answer, Api, ApiError, JsonBody, Permit, audit, dashboard_service::DASHBOARD, review::Reviewed};
 
 /// An absent field stays as it is.
@@ -43,7 +43,7 @@ pub(super) async fn show(api: Api, permit: Permit, Path(name): Path<String>) -> 
     if api.state.records.catalog().value(GRANT.name, &name).is_none() {
         api.state.known_service(&name)?;
     }
-    Ok(Json(ServiceGrant::of(&api.state, &name)))
+    Ok(Json(grant_of(&api.state, &name)))
 }
 
 pub(super) async fn set(
@@ -56,7 +56,7 @@ pub(super) async fn set(
     }
     api.state.demand_caught_up()?;
     let definitions = Definitions::of(&api.state, &name);
-    let before = ServiceGrant::of(&api.state, &name);
+    let before = grant_of(&api.state, &name);
     let GrantChange { domains, servers, origin_hosts, lists, shares, .. } = change;
     let shares = shares.map(read_shares).transpose()?;
     let mut wanted = Vec::new();
@@ -77,7 +77,7 @@ pub(super) async fn set(
     });
     let mut warnings = Vec::new();
     let id = written.await?;
-    let result = ServiceGrant::of(&api.state, &name);
+    let result = grant_of(&api.state, &name);
     audit::note(Some(&name), describe(&before, &result));
     if let Some(id) = id {
         api.state.editor.settle(&name).await;

@@ -3,17 +3,20 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use futures_util::future::BoxFuture;
+use starling_api::{
+    certificates::{CertificateStatus, PendingCertificate},
+    routes::{DrainBody, DrainStatus},
+    warm::WarmResult,
+};
 use starling_base::records::EditError;
+use starling_inputs::urls::TargetUrl;
 use starling_proto::{
     Key, NodeId,
     purge::{Catalog, EntryId},
 };
 use starling_telemetry::recent::{Found, Search};
 
-use super::{
-    ApiError, CertificateStatus, ControlError, DrainBody, DrainStatus, Examination, ExaminationRequest,
-    PendingCertificate, TargetUrl, WarmResult,
-};
+use super::{ApiError, ControlError, Examination, ExaminationRequest};
 
 /// Reads a part of the node as it is now.
 pub type Getter<T> = Arc<dyn Fn() -> T + Send + Sync>;

@@ -8,14 +8,13 @@ use std::{
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use starling_api::doctor::Finding;
 use starling_base::tasks::spawn_blocking;
 use starling_proto::Authority;
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout},
 };
-
-use super::Finding;
 
 const HOSTS_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 32;
@@ -155,7 +154,9 @@ async fn look_up(host: String) -> Result<BTreeSet<IpAddr>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::Severity::*, *};
+    use starling_api::doctor::Severity::*;
+
+    use super::*;
 
     #[test]
     fn each_address_must_be_that_of_a_live_node() {

@@ -3,8 +3,7 @@
 use axum::{Json, extract::Path};
 use futures_util::FutureExt;
 use http::{HeaderName, StatusCode, header};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::invites::{InviteList, InviteStatus, NewInvite};
 use starling_base::access_log::timestamp;
 use starling_proto::{Authority, NodeId, UnixMs};
 use starling_state::invites::{Invite, InviteToken, Invites, Limit, USES_MAX};
@@ -18,53 +17,6 @@ use super::{
 const ADDRESSES_MAX: usize = 8;
 const ADDRESS_BYTES_MAX: usize = 260;
 
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewInvite {
-    /// The number of machines that it admits, from 1 to 100. The default is 1.
-    pub uses: Option<usize>,
-    /// It admits any number of machines.
-    #[serde(default)]
-    pub reusable: bool,
-    /// Its lifetime. The default is an hour.
-    pub lifetime_ms: Option<u64>,
-    /// Machines connect to these `HOST:PORT`. The default is the mesh addresses of the nodes that hold the cluster key, and
-    /// for a reusable invite those of other durable nodes.
-    #[serde(default)]
-    pub addresses: Vec<String>,
-    /// It admits every machine as a pure cache.
-    // An earlier release refuses the member, so a client sends it only if it is set.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[schemars(!skip_serializing_if)]
-    pub cache: bool,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Invite")]
-pub struct InviteStatus {
-    pub id: String,
-    /// `open`, `used`, `expired` or `revoked`.
-    pub state: String,
-    /// The end of its life (RFC 3339), unless it has none.
-    pub expires_at: Option<String>,
-    /// The number of machines that it admits; any if absent.
-    pub uses: Option<usize>,
-    /// The names of the last 100 machines that it has admitted.
-    pub used_by: Vec<String>,
-    /// The token for `starling join`. Only the answer to the creation contains it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token: Option<String>,
-    /// It admits every machine as a pure cache.
-    #[serde(default)]
-    #[schemars(!default)]
-    pub cache: bool,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct InviteList {
-    pub invites: Vec<InviteStatus>,
-}
-
 pub(super) async fn list(api: Api) -> Json<InviteList> {
     Json(InviteList { invites: all(&api).collect() })
 }
@@ -74,7 +26,7 @@ pub(super) async fn create(
     permit: Permit,
     JsonBody(new): JsonBody<NewInvite>,
 ) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<InviteStatus>))> {
-    let uses = new.check()?;
+    let uses = checked_uses(&new)?;
     let conflict = |message| ApiError::conflict("unsupported", message);
     let cluster = api.state.cluster.ok_or_else(|| {
         conflict(
@@ -119,30 +71,28 @@ pub(super) async fn revoke(api: Api, Path(id): Path<String>) -> Answer<Json<Invi
     one(&api, &id).map(Json)
 }
 
-impl NewInvite {
-    /// Returns the limit of uses.
-    fn check(&self) -> Answer<Option<usize>> {
-        if self.uses.is_some_and(|uses| self.reusable || !(1..=USES_MAX).contains(&uses)) {
-            return Err(ApiError::field(
-                "uses",
-                format!("give 1 to {USES_MAX} uses, or make the invite reusable"),
-            ));
-        }
-        if self.lifetime_ms == Some(0) {
-            return Err(ApiError::field("lifetime_ms", "the lifetime must be above zero"));
-        }
-        let is_valid = |text: &String| {
-            text.len() <= ADDRESS_BYTES_MAX
-                && Authority::parse(text).is_some_and(|address| address.port().is_some())
-        };
-        if self.addresses.len() > ADDRESSES_MAX || !self.addresses.iter().all(is_valid) {
-            return Err(ApiError::field(
-                "addresses",
-                format!("give at most {ADDRESSES_MAX} addresses, each as HOST:PORT"),
-            ));
-        }
-        Ok((!self.reusable).then_some(self.uses.unwrap_or(1)))
+/// Returns the limit of uses.
+fn checked_uses(invite: &NewInvite) -> Answer<Option<usize>> {
+    if invite.uses.is_some_and(|uses| invite.reusable || !(1..=USES_MAX).contains(&uses)) {
+        return Err(ApiError::field(
+            "uses",
+            format!("give 1 to {USES_MAX} uses, or make the invite reusable"),
+        ));
     }
+    if invite.lifetime_ms == Some(0) {
+        return Err(ApiError::field("lifetime_ms", "the lifetime must be above zero"));
+    }
+    let is_valid = |text: &String| {
+        text.len() <= ADDRESS_BYTES_MAX
+            && Authority::parse(text).is_some_and(|address| address.port().is_some())
+    };
+    if invite.addresses.len() > ADDRESSES_MAX || !invite.addresses.iter().all(is_valid) {
+        return Err(ApiError::field(
+            "addresses",
+            format!("give at most {ADDRESSES_MAX} addresses, each as HOST:PORT"),
+        ));
+    }
+    Ok((!invite.reusable).then_some(invite.uses.unwrap_or(1)))
 }
 
 fn one(api: &Api, id: &str) -> Answer<InviteStatus> {

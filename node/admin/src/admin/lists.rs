@@ -7,7 +7,8 @@ use axum::{
     extract::{Path, Request},
 };
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use starling_api::lists::{ListChange, ListEntries, ListEntry, ListStatus, ListsReport};
 use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError, tasks::spawn_blocking};
 use starling_proto::purge::EntryId;
 use starling_rules::{list, redirects};
@@ -23,42 +24,6 @@ use super::{
 const BODY_BYTES_MAX: usize = 8 << 20;
 /// The time to read a body, or to fetch the URLs of a list and commit it.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ListsReport {
-    /// It includes the empty lists that rules name.
-    pub lists: Vec<ListStatus>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "List")]
-pub struct ListStatus {
-    pub name: String,
-    pub entries: usize,
-    /// So many of the entries are redirects.
-    #[serde(default)]
-    pub redirects: usize,
-    /// The URLs that it follows, without their queries.
-    pub urls: Vec<String>,
-    /// The time of their last fetch (RFC 3339).
-    pub fetched_at: Option<String>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ListEntries {
-    pub entries: Vec<ListEntry>,
-    /// The number before `limit` was applied.
-    pub total: usize,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ListEntry {
-    pub entry: String,
-    /// `file`, `command`, `limit` or `url`.
-    pub source: String,
-    /// RFC 3339.
-    pub expires_at: Option<String>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -78,19 +43,6 @@ pub(super) struct ListEdit {
     expires_in_ms: Option<u64>,
     /// Entries that a command or a limit has added.
     remove: Vec<String>,
-}
-
-/// The result of a change of a list.
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ListChange {
-    pub name: String,
-    /// The number of its entries now.
-    pub entries: usize,
-    /// The last log entry, as `region/epoch/index`. There is none if nothing changed.
-    pub id: Option<String>,
-    /// Whether every node that is neither dead nor lagging has applied it.
-    pub complete: bool,
-    pub missing: Vec<String>,
 }
 
 pub(super) async fn list(api: Api) -> Answer<Json<ListsReport>> {

@@ -6,7 +6,11 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_analytics::Missing;
+use starling_api::{
+    report,
+    services::ServiceHistory,
+    settings::{SettingChange, SettingStatus, SettingsChange, SettingsReport},
+};
 use starling_base::{access_log::timestamp, records::Retries, tasks::spawn_blocking};
 use starling_proto::purge::{Catalog, kinds::SETTING};
 use starling_state::{
@@ -19,60 +23,12 @@ use starling_state::{
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params, Permit, ServiceHistory, audit,
+    AdminState, Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params, Permit, audit,
     calls::NodeCall,
     levels::demand_level,
     operations::SET_TIMEOUT,
-    services::summary::Reader,
-    services::{change::definition_of, versions},
+    services::{change::definition_of, summary::Reader, versions},
 };
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct SettingsReport {
-    pub sections: Vec<SettingStatus>,
-    pub departures: Vec<Departure>,
-    /// The nodes that did not answer. Those of earlier releases follow only their files.
-    pub missing: Vec<Missing>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct SettingStatus {
-    pub name: String,
-    /// A section that the mesh does not set has none.
-    pub version: Option<u64>,
-    /// The time of that version (RFC 3339).
-    pub time: Option<String>,
-    /// One `key = value` for each key, without the values that may be secret.
-    pub outline: Vec<String>,
-    /// The TOML. Only an unrestricted `admin` token sees it.
-    pub definition: Option<String>,
-    /// The value for `If-Match` in a change that begins from `definition`.
-    pub etag: Option<String>,
-}
-
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct SettingsChange {
-    pub sections: Vec<SettingChange>,
-    /// What is valid, but does not work in this mesh yet.
-    pub warnings: Vec<String>,
-    /// The nodes that have applied the change or depart from it.
-    pub nodes: Vec<String>,
-    pub departures: Vec<Departure>,
-    pub missing: Vec<Missing>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct SettingChange {
-    pub name: String,
-    /// It is absent after a dry run, and if a concurrent change has won.
-    pub version: Option<u64>,
-    /// After a dry run, the hunks of a unified diff.
-    pub diff: Option<String>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -101,60 +57,59 @@ impl NodeCall for DeparturesCall {
     }
 }
 
-impl SettingsChange {
-    /// Commits the text that `edit` makes of a section's current one, if that is valid.
-    pub(super) async fn edit(
-        &mut self,
-        api: &Api,
-        section: &'static str,
-        restores: Option<u64>,
-        edit: &(dyn Fn(Option<&str>) -> Answer<Option<String>> + Sync),
-    ) -> Answer<()> {
-        let mut retries = Retries::start();
-        let (id, version) = loop {
-            let (state, basis) = (api.state.clone(), api.state.records.catalog());
-            let text = edit(basis.value(SETTING.name, section))?;
-            self.warnings.extend(match &text {
-                Some(text) => check(api, text.clone()).await?.warnings,
-                None => state.applier()?.check_deletion(section).map_err(ApiError::invalid)?,
-            });
-            if section == "access" {
-                refuse_lockout(api, text.as_deref()).await?;
-            }
-            let mut cause = Cause::of(audit::current().author, text.as_deref());
-            if restores.is_some() {
-                (cause.action, cause.restores) = (VersionAction::Rollback, restores);
-            }
-            let change = async move {
-                let (_turn, me) = (state.editor.turn(section).await, (state.view)().me);
-                Ok(settings::replace(&state.records, me, &basis, section, text, cause).await)
-            };
-            match api.state.operations.commit(SET_TIMEOUT, change).await? {
-                Ok(done) => break done,
-                Err(error) => retries.after(error).await?,
-            }
-        };
-        self.sections.push(SettingChange { name: section.to_owned(), version, diff: None });
-        let describe = |one: &SettingChange| {
-            one.version.map_or_else(|| one.name.clone(), |number| format!("{} version {number}", one.name))
-        };
-        audit::note(None, Vec::from_iter(self.sections.iter().map(describe)).join(", "));
-        api.applied(id).await;
-        Ok(())
-    }
-
-    /// Adds what the nodes have made of the change.
-    pub(super) async fn settled(mut self, api: &Api) -> Self {
-        let (nodes, missing) = api.state.ask_present(DeparturesCall { after_change: true }).await;
-        for (claim, mut departures) in nodes {
-            departures.retain(|one| self.sections.iter().any(|section| section.name == one.section));
-            self.departures.extend(departures);
-            self.nodes.push(claim.name);
+/// Commits the text that `edit` makes of a section's current one, if that is valid.
+pub(super) async fn edit_section(
+    done: &mut SettingsChange,
+    api: &Api,
+    section: &'static str,
+    restores: Option<u64>,
+    edit: &(dyn Fn(Option<&str>) -> Answer<Option<String>> + Sync),
+) -> Answer<()> {
+    let mut retries = Retries::start();
+    let (id, version) = loop {
+        let (state, basis) = (api.state.clone(), api.state.records.catalog());
+        let text = edit(basis.value(SETTING.name, section))?;
+        done.warnings.extend(match &text {
+            Some(text) => check(api, text.clone()).await?.warnings,
+            None => state.applier()?.check_deletion(section).map_err(ApiError::invalid)?,
+        });
+        if section == "access" {
+            refuse_lockout(api, text.as_deref()).await?;
         }
-        self.warnings.sort();
-        self.warnings.dedup();
-        Self { missing, ..self }
+        let mut cause = Cause::of(audit::current().author, text.as_deref());
+        if restores.is_some() {
+            (cause.action, cause.restores) = (VersionAction::Rollback, restores);
+        }
+        let change = async move {
+            let (_turn, me) = (state.editor.turn(section).await, (state.view)().me);
+            Ok(settings::replace(&state.records, me, &basis, section, text, cause).await)
+        };
+        match api.state.operations.commit(SET_TIMEOUT, change).await? {
+            Ok(done) => break done,
+            Err(error) => retries.after(error).await?,
+        }
+    };
+    done.sections.push(report!(SettingChange { name: section.to_owned(), version, diff: None }));
+    let describe = |one: &SettingChange| {
+        one.version.map_or_else(|| one.name.clone(), |number| format!("{} version {number}", one.name))
+    };
+    audit::note(None, Vec::from_iter(done.sections.iter().map(describe)).join(", "));
+    api.applied(id).await;
+    Ok(())
+}
+
+/// Adds what the nodes have made of the change.
+pub(super) async fn settled(mut done: SettingsChange, api: &Api) -> SettingsChange {
+    let (nodes, missing) = api.state.ask_present(DeparturesCall { after_change: true }).await;
+    for (claim, mut departures) in nodes {
+        departures.retain(|one| done.sections.iter().any(|section| section.name == one.section));
+        done.departures.extend(departures);
+        done.nodes.push(claim.name);
     }
+    done.warnings.sort();
+    done.warnings.dedup();
+    done.missing = missing;
+    done
 }
 
 /// Whoever requires tokens must have one, and all nodes must obey.
@@ -182,7 +137,7 @@ pub(super) async fn list(api: Api, permit: Permit) -> Answer<Json<SettingsReport
     }
     let catalog = api.state.records.catalog();
     let sections = applier.sections().into_iter().map(|name| status(&*applier, &catalog, name, with_secrets));
-    Ok(Json(SettingsReport { sections: sections.collect(), departures, missing }))
+    Ok(Json(report!(SettingsReport { sections: sections.collect(), departures, missing })))
 }
 
 pub(super) async fn show(
@@ -236,14 +191,22 @@ async fn set(
         for (name, text) in checked.sections {
             condition.check(&etag(catalog.value(SETTING.name, name)))?;
             let diff = diff::unified(catalog.value(SETTING.name, name).unwrap_or_default(), &text);
-            change.sections.push(SettingChange { name: name.to_owned(), version: None, diff: Some(diff) });
+            change.sections.push(report!(SettingChange {
+                name: name.to_owned(),
+                version: None,
+                diff: Some(diff)
+            }));
         }
-        return Ok(SettingsChange { warnings: checked.warnings, ..change });
+        change.warnings = checked.warnings;
+        return Ok(change);
     }
     for (name, text) in checked.sections {
-        change.edit(api, name, None, &|now| condition.check(&etag(now)).map(|()| Some(text.clone()))).await?;
+        edit_section(&mut change, api, name, None, &|now| {
+            condition.check(&etag(now)).map(|()| Some(text.clone()))
+        })
+        .await?;
     }
-    Ok(change.settled(api).await)
+    Ok(settled(change, api).await)
 }
 
 pub(super) async fn delete(
@@ -256,8 +219,8 @@ pub(super) async fn delete(
         condition.check(&etag(now))?;
         now.map(|_| None).ok_or_else(|| ApiError::not_found(format!("the mesh does not set {name}")))
     };
-    change.edit(&api, section(&api, &name)?, None, &edit).await?;
-    Ok(Json(change.settled(&api).await))
+    edit_section(&mut change, &api, section(&api, &name)?, None, &edit).await?;
+    Ok(Json(settled(change, &api).await))
 }
 
 pub(super) async fn history(
@@ -290,8 +253,8 @@ pub(super) async fn roll_back(
     };
     let (mut change, condition) = (SettingsChange::default(), IfMatch::any_of([tag]));
     let edit = |now: Option<&str>| condition.check(&etag(now)).map(|()| wanted.definition.clone());
-    change.edit(&api, section, Some(wanted.version), &edit).await?;
-    Ok(Json(change.settled(&api).await))
+    edit_section(&mut change, &api, section, Some(wanted.version), &edit).await?;
+    Ok(Json(settled(change, &api).await))
 }
 
 pub(super) async fn check(api: &Api, text: String) -> Answer<Checked> {
@@ -302,14 +265,14 @@ pub(super) async fn check(api: &Api, text: String) -> Answer<Checked> {
 fn status(applier: &dyn Applier, catalog: &Catalog, name: &str, with_secrets: bool) -> SettingStatus {
     let text = catalog.value(SETTING.name, name);
     let definition = text.filter(|_| with_secrets);
-    SettingStatus {
+    report!(SettingStatus {
         name: name.to_owned(),
         version: text.and_then(|_| settings::versions(catalog, name).1),
         time: text.and(catalog.version(SETTING.name, name)).map(|at| timestamp(at.ms)),
         outline: text.map(|text| applier.outline(text)).unwrap_or_default(),
         etag: etag(text).0.filter(|_| with_secrets),
         definition: definition.map(str::to_owned),
-    }
+    })
 }
 
 /// A section that is not set has one too, so that two first versions cannot replace each other unseen.

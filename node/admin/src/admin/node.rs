@@ -1,27 +1,22 @@
 //! The handlers for this node itself: health, metrics, status, warm-up and reload.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use axum::{Json, response::IntoResponse};
 use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use starling_api::{
+    status::{MemoryStatus, StatusReport},
+    warm::{WARM_TIMEOUT, WARM_URLS_MAX, WarmBody, WarmResult},
+};
+use starling_base::memory::budget;
+use starling_inputs::urls::target_url;
 use starling_proto::Authority;
 
-use super::{
-    Answer, Api, ApiError, Empty, JsonBody, MemoryStatus, Permit, StatusReport, WarmBody, WarmResult,
-    reports::purges::WARM_URLS_MAX, target_url,
-};
+use super::{Answer, Api, ApiError, Empty, JsonBody, Permit};
 
-/// The longest that a request to warm URLs may take. One of them may be a film.
-pub const WARM_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The client address of the requests that warm the cache, as the access log shows it.
-pub const WARM_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// A reload may read the files of many services and certificates.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -70,7 +65,7 @@ pub(super) async fn status(api: Api, permit: Permit) -> Json<StatusReport> {
         report.paths = api.state.paths();
     }
     report.diagnosis = problems.into_iter().map(Into::into).collect();
-    report.memory = Some(MemoryStatus::of_process());
+    report.memory = Some(memory_of_process());
     Json(report)
 }
 
@@ -112,4 +107,9 @@ pub(super) async fn warm(
 
 pub(super) async fn reload(api: Api, _: JsonBody<Empty>) -> Answer<Json<Reloaded>> {
     Ok(Json(Reloaded { notes: api.state.operations.run(RELOAD_TIMEOUT, api.state.control.reload()).await? }))
+}
+
+pub(crate) fn memory_of_process() -> MemoryStatus {
+    let leased_bytes = budget().uses().map(|(name, bytes)| (name.to_owned(), bytes)).collect();
+    MemoryStatus { limit_bytes: budget().limit_bytes(), budget_bytes: budget().bytes(), leased_bytes }
 }

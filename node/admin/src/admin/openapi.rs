@@ -6,10 +6,10 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, transform::RecursiveTransform};
 use serde_json::{Map, Value, json};
+use starling_api::error::ErrorBody;
 use starling_base::tokens::Scope;
 
 use super::{
-    ErrorBody,
     describe::{JSON, Operation, SchemaFn, schema},
     routes::{
         self,

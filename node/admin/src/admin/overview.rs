@@ -7,6 +7,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use starling_analytics::RecentPurge;
+use starling_api::{
+    mesh::PeerState,
+    route_aliases::add_route_aliases,
+    routes::{DrainBody, DrainStatus, RoutesReport},
+    status::StatusReport,
+};
 use starling_base::access_log::timestamp;
 use starling_proto::{
     NodeId,
@@ -15,10 +21,10 @@ use starling_proto::{
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, JsonBody, MemoryStatus, Params, PeerState,
-    Permit, RoutesReport, StatusReport, add_route_aliases,
+    AdminState, Answer, Api, ApiError, JsonBody, Params, Permit,
     announce::{DrainCall, WithAliases},
     calls::NodeCall,
+    node::memory_of_process,
     pages::{NodesQuery, Page},
 };
 
@@ -211,7 +217,7 @@ impl NodeCall for ReportCall {
         status.problems.truncate(ROWS_MAX);
         status.diagnosis = (state.diagnosis)().into_iter().take(ROWS_MAX).map(Into::into).collect();
         status.disks = (state.disks)();
-        status.memory = Some(MemoryStatus::of_process());
+        status.memory = Some(memory_of_process());
         status.paths = state.paths().into_iter().take(PATHS_MAX).collect();
 
         let mut routes = (state.routes)();

@@ -27,7 +27,7 @@ pub(super) async fn plan(
     Path(name): Path<String>,
     Params(query): Params<Parameters>,
 ) -> Answer<Json<Plan>> {
-    let names = || CALCULATORS.each_ref().map(|calculator| calculator.name).join(", ");
+    let names = || CALCULATORS.each_ref().map(|calculator| calculator.question.name).join(", ");
     let calculator =
         Calculator::named(&name).ok_or_else(|| ApiError::not_found(format!("the plans are {}", names())))?;
     let observed = match &query.last {

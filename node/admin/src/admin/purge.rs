@@ -13,11 +13,12 @@ use axum::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use starling_api::purge::{PurgeBody, ReceiptList, ReceiptReport};
 use starling_cluster::purges::Timeouts;
 use starling_proto::purge::EntryId;
 
 use self::selectors::{checked, named_timeout};
-use super::{Answer, Api, ApiError, JsonBody, Params, Permit, PurgeBody, ReceiptList, ReceiptReport, Wait};
+use super::{Answer, Api, ApiError, JsonBody, Params, Permit, Wait};
 
 /// The field that carries an idempotency key (draft-ietf-httpapi-idempotency-key-header).
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

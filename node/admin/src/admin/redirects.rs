@@ -8,6 +8,7 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
+use starling_api::lists::ListChange;
 use starling_base::tasks::spawn_blocking;
 use starling_rules::{list, redirects};
 use starling_state::lists::{RedirectChange, RedirectPlan};
@@ -16,7 +17,7 @@ use super::{
     Answer, Api, ApiError, IfMatch, Permit,
     extract::json_within,
     levels::demand_level,
-    lists::{self, CHANGE_TIMEOUT, ListChange},
+    lists::{self, CHANGE_TIMEOUT},
     review::Reviewed,
     site_redirects,
 };

@@ -10,8 +10,7 @@
 
 use std::sync::Arc;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::why::{OfferedRule, RuleKeys};
 use starling_base::{handler::Request, tasks::spawn_blocking};
 use starling_edge::{ALL, Evidence, Protection, ServiceSettings, Simulator};
 use starling_proto::{
@@ -35,37 +34,8 @@ const RISK_OF_LIFETIME: &str = "A new version of the file shows up to a minute l
 const RISK_OF_DROPPED_COOKIES: &str = "At this path the origin no longer gets the cookies of analytics and consent, so \
     do not add the rule if the response depends on one of them.";
 
-/// A rule that turns the request into a hit. It belongs behind the other rules of the service.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct OfferedRule {
-    /// The rule as an item of `rules`.
-    pub definition: RuleKeys,
-    /// The rule as text to append to the file of the service.
-    pub toml: String,
-    /// What can go wrong with the rule, and with a wider one.
-    pub risk: String,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "OfferedRuleKeys")]
-pub struct RuleKeys {
-    when: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    default_ttl: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ignore_no_cache: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bypass_credentials: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    drop_harmless_cookies: Option<bool>,
-}
-
-impl RuleKeys {
-    fn to_toml(&self) -> String {
-        format!("[[rules]]\n{}", toml::to_string(self).expect("texts and flags are TOML"))
-    }
+fn to_toml(keys: &RuleKeys) -> String {
+    format!("[[rules]]\n{}", toml::to_string(keys).expect("texts and flags are TOML"))
 }
 
 /// What speaks for a rule.
@@ -101,7 +71,7 @@ async fn would_act(
     request: Request,
 ) -> Answer<bool> {
     let trial = RuleKeys { ttl: Some(format!("{TRIAL_TTL_MS}ms")), default_ttl: None, ..rule.clone() };
-    let Ok(parsed) = state.editor.parse(ALL, &trial.to_toml()) else { return Ok(false) };
+    let Ok(parsed) = state.editor.parse(ALL, &to_toml(&trial)) else { return Ok(false) };
     let rules = service.rules.iter().chain(&*parsed.rules).cloned().collect();
     let changed = Arc::new(ServiceSettings { rules, ..service.clone() });
 
@@ -148,5 +118,5 @@ fn write_rule(service: &ServiceSettings, request: &Request, ground: Ground) -> O
             (RuleKeys { ttl: lifetime, ignore_no_cache: Some(true), ..for_guests }, RISK_OF_LIFETIME)
         }
     };
-    Some(OfferedRule { toml: definition.to_toml(), definition, risk: risk.to_owned() })
+    Some(OfferedRule { toml: to_toml(&definition), definition, risk: risk.to_owned() })
 }

@@ -12,6 +12,7 @@ use std::{
 use http::Uri;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+use starling_api::why::TrialRequest;
 use starling_base::tasks::spawn_blocking;
 use starling_edge::{ALL, Protection, ServiceSettings, Simulator};
 use starling_firewall::Mode;
@@ -32,7 +33,7 @@ use starling_service::{rules::effect::RuleExample, service::Services};
 use starling_state::services::{Edit, FROM_FILE};
 
 use super::{
-    AdminState, Answer, ApiError, Permit, TrialRequest, grants::definition::check_condition, site_redirects,
+    AdminState, Answer, ApiError, Permit, grants::definition::check_condition, request_of, site_redirects,
     waf::matches::warn_of_blocking,
 };
 
@@ -360,7 +361,7 @@ impl<'a> Review<'a> {
     fn source(&self, service: &ServiceSettings) -> Option<String> {
         if service.only_answers() {
             let url = format!("https://{}/any", service.hosts.first()?.replace('*', "www"));
-            let request = TrialRequest { url, ..Default::default() }.build().ok()?;
+            let request = request_of(&TrialRequest { url, ..Default::default() }).ok()?;
             let is_partial = self.simulator.explain(request, 0)?.rule? == "no-source";
             return is_partial
                 .then(|| "it has no `origins`, so URLs that no rule answers get 404".to_owned());

@@ -7,7 +7,8 @@ use futures_util::FutureExt;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_cluster::roster::{CommandError, Order, RegionReport, RosterManager};
+use starling_api::regions::{Recovery, RegionList};
+use starling_cluster::roster::{CommandError, Order, RosterManager};
 use starling_state::invites::{Invites, SHARE_KEY};
 
 use super::{
@@ -22,26 +23,11 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const ORDER_LEVEL: u8 = 3;
 const RECOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Regions")]
-pub struct RegionList {
-    pub regions: Vec<RegionReport>,
-    /// A standalone node has none, and neither have earlier releases.
-    pub order: Option<Order>,
-}
-
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OrderChoice {
     /// The region that is to order changes while it is available and not slow.
     region: String,
-}
-
-/// The result of a recovery.
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct Recovery {
-    /// The region before it. Changes after `applied`, which only absent voters had, are missing until one of them returns.
-    pub before: Option<RegionReport>,
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -9,6 +9,7 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
+use starling_api::error::NO_SUCH_ROUTE;
 use starling_base::tokens::{Author, Scope, bearer};
 use starling_state::audit::{Audit, AuditEntry, AuditKind};
 
@@ -39,9 +40,9 @@ pub(super) fn router(api: Api) -> Router {
         }
         router = router.route(path, handler);
     }
-    let not_found = async || ApiError::not_found("see /v1/openapi.json");
+    let not_found = async || ApiError::not_found(NO_SUCH_ROUTE);
     let not_allowed =
-        async || ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "see /v1/openapi.json");
+        async || ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", NO_SUCH_ROUTE);
     vendors::layers(router.fallback(not_found).method_not_allowed_fallback(not_allowed))
         .layer((
             middleware::from_fn_with_state(api.clone(), strangers::limit_head),

@@ -17,6 +17,7 @@ mod waf;
 
 use http::Method;
 use serde_json::{Map, Value};
+use starling_api::backup::Backup;
 use starling_base::tokens::Scope::{Admin, Edit, Purge, Read, Upload};
 use starling_bucket::Manifest;
 
@@ -283,13 +284,13 @@ fn catalog() -> Vec<Route> {
         route(Method::POST, "/v1/backup/overwrite", Global(&[Admin]), backup::overwrite)
             .named("overwriteFromBackup", "Set the items in a part of a backup, whatever has changed since")
             .note("The part needs all records of a list. The code of a function must be restored first.")
-            .accepts(JSON, schema::<backup::Backup>)
+            .accepts(JSON, schema::<Backup>)
             .status(200, "All of it is committed.")
             .statuses(COMMIT_ERRORS),
         route(Method::POST, "/v1/backup", Global(&[Admin]), backup::restore)
             .named("restoreBackup", "Restore a backup, or a part of one")
             .note("Whatever the mesh has changed since the backup stays as it is, so a retry does no harm.")
-            .accepts(JSON, schema::<backup::Backup>)
+            .accepts(JSON, schema::<Backup>)
             .status(200, "All of it is committed.")
             .statuses(COMMIT_ERRORS),
         route(Method::GET, "/v1/certificates", PerService(&[Read]), certificates::list)

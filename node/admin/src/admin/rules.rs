@@ -5,13 +5,15 @@ use std::{collections::HashMap, time::Duration};
 use axum::{Json, extract::Request};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::{rules::RulesReport, why::TrialRequest};
 use starling_edge::{ALL, Explanation, RuleReport};
 use starling_proto::members::Status;
 use starling_state::services::{FROM_FILE, definition::as_written};
 
 use super::{
-    AdminState, Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params, Permit, TrialRequest,
+    AdminState, Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params, Permit,
     calls::NodeCall,
+    request_of,
     services::{
         self, Changed,
         change::{self, definition_of},
@@ -21,18 +23,6 @@ use super::{
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// A node reports the matches of at most so many rules.
 const MATCHED_MAX: usize = 20_000;
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct RulesReport {
-    /// The matches are those of all nodes that answered. `when` is empty unless the token may edit the service.
-    pub rules: Vec<RuleReport>,
-    /// The nodes that did not answer.
-    pub missing: Vec<String>,
-    /// The TOML of the rules for all services, if they were set at run time and the token may change them.
-    pub definition: Option<String>,
-    /// The value for `If-Match` in a change of the rules for all services, if the token may change them.
-    pub etag: Option<String>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -110,7 +100,7 @@ pub(super) async fn explain(
     JsonBody(trial): JsonBody<TrialRequest>,
 ) -> Answer<Json<Explanation>> {
     let edge = api.state.edge()?;
-    let request = trial.build()?;
+    let request = request_of(&trial)?;
     let services = edge.current_services();
     let service = services.for_authority(&request.authority);
     if !permit.may_edit(service.map_or("", |service| &service.name)) {

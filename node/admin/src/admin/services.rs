@@ -5,14 +5,10 @@
 
 use axum::{Json, body::Body, extract::Path};
 use http::{Request, StatusCode};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::services::{ServiceList, ServiceSet, ServiceStatus};
 use starling_state::services::{FROM_FILE, definition::as_written, history};
 
-use self::{
-    change::{ServiceSet, definition_of},
-    versions::file_definition,
-};
+use self::{change::definition_of, versions::file_definition};
 use super::{
     Answer, Api, ApiError, ETag, Empty, IfMatch, JsonBody, Permit, ServiceSource, ServiceView,
     dashboard_service::is_dashboard, review::Reviewed,
@@ -31,43 +27,6 @@ mod tests;
 mod trial;
 pub(super) mod versions;
 pub(super) mod watch;
-
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Service")]
-pub struct ServiceStatus {
-    pub name: String,
-    /// The list is empty if this node does not serve the service.
-    pub hosts: Vec<String>,
-    pub origins: Vec<String>,
-    #[serde(default)]
-    pub source: ServiceSource,
-    /// The TOML of a service that was set at run time. Only a token that may edit the service sees it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub definition: Option<String>,
-    /// The TOML of a service of this node's file, without its secrets, for the same tokens. A list leaves it out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub file_definition: Option<String>,
-    /// A service that was never changed at run time has none. A list leaves it out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<u64>,
-    /// The reason why this node does not serve the latest definition.
-    pub problem: Option<String>,
-    /// The value for `If-Match` in a change that begins from `definition`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub etag: Option<String>,
-    /// Whether it serves pushed content.
-    // An earlier release does not say.
-    #[schemars(with = "bool")]
-    pub has_bucket: Option<bool>,
-    /// It publishes the dashboard and the API, and is no site.
-    #[serde(default)]
-    pub is_dashboard: bool,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ServiceList {
-    pub services: Vec<ServiceStatus>,
-}
 
 pub(super) type Changed = Json<Reviewed<ServiceSet>>;
 

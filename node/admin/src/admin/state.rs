@@ -4,6 +4,11 @@ use std::{cmp::Reverse, sync::Arc};
 
 use starling_analytics::Analytics;
 use starling_anycast::dns::Names;
+use starling_api::{
+    report,
+    routes::{FlowsReport, RoutesReport},
+    status::{OriginStatus, PathStatus, StatusReport},
+};
 use starling_base::{clock::Clock, metrics::Metrics, problem::Problem, records::Records};
 use starling_bucket::Buckets;
 use starling_cluster::{purges::Purger, roster::RosterManager};
@@ -29,8 +34,8 @@ use tokio::sync::watch;
 
 use super::{
     Answer, ApiError, Certificates, CheckService, Checker, Cluster, Control, DnsTargets, Examine, Getter,
-    KeyOf, Operations, PathStatus, RoutesReport, SearchRequests, ServiceKey, ServiceView, ServiceViews,
-    StatusReport, checker::CheckerParts, conditions::ETag,
+    KeyOf, Operations, SearchRequests, ServiceKey, ServiceView, ServiceViews, checker::CheckerParts,
+    conditions::ETag,
 };
 
 /// The API's handles to the rest of the node. A route that needs an absent part answers 503.
@@ -41,9 +46,9 @@ pub struct AdminState {
     pub operations: Operations,
     /// The call is cheap and never blocks. The API adds the origins, the diagnosis, the disks, the memory and the paths.
     pub status: Getter<StatusReport>,
-    pub origins: Getter<Vec<super::OriginStatus>>,
+    pub origins: Getter<Vec<OriginStatus>>,
     /// Unlike all origins, these cost little among thousands of services.
-    pub failing_origins: Getter<Vec<super::OriginStatus>>,
+    pub failing_origins: Getter<Vec<OriginStatus>>,
     pub services: watch::Receiver<Arc<ServiceViews>>,
     pub check: CheckService,
     pub editor: Editor,
@@ -73,7 +78,7 @@ pub struct AdminState {
     pub routes: Getter<Option<RoutesReport>>,
     /// The adverts of `routes` alone.
     pub adverts: Getter<Option<Vec<Advert>>>,
-    pub flows: Getter<Option<super::FlowsReport>>,
+    pub flows: Getter<Option<FlowsReport>>,
     pub nodes: Nodes,
     pub analytics: Option<Analytics>,
     pub clock: Clock,
@@ -163,7 +168,7 @@ impl AdminState {
         let status = |id: &NodeId| {
             let member = view.members.get(id).filter(|member| member.status.is_in_ring())?;
             let path = self.nodes.link.as_ref()?.path(*id)?;
-            Some(PathStatus {
+            Some(report!(PathStatus {
                 node: view.name_of(id),
                 id: id.to_string(),
                 rtt_us: path.rtt.and_then(|rtt| rtt.as_micros().try_into().ok()).or(member.rtt_us),
@@ -171,7 +176,7 @@ impl AdminState {
                 in_bytes_per_s: path.in_bytes_per_s,
                 out_bytes_per_s: path.out_bytes_per_s,
                 fallback: path.is_fallback,
-            })
+            }))
         };
         let mut paths: Vec<_> = view.members.keys().filter_map(status).collect();
         paths.sort_by_key(|path| Reverse((path.fallback, path.in_bytes_per_s + path.out_bytes_per_s)));

@@ -7,6 +7,7 @@ use axum::Json;
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::tokens::TokenChange;
 use starling_base::{
     access_log::timestamp,
     clock::unix_ms,
@@ -21,7 +22,7 @@ use starling_base::{
 use starling_proto::purge::Catalog;
 
 use super::{
-    Answer, Api, ApiError, Empty, JsonBody, Permit, TokenChange, audit,
+    Answer, Api, ApiError, Empty, JsonBody, Permit, audit,
     auth::{attempts::SignInMethod, role::Role},
     dashboard,
     people::{

@@ -7,10 +7,11 @@ use futures_util::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::alerts::AlertTest;
 use starling_base::tokens::Scope;
 use starling_telemetry::{
     FollowError,
-    alerts::{AlertReport, TestDelivery, TestRefusal},
+    alerts::{AlertReport, TestRefusal},
     places::Viewer,
 };
 
@@ -58,11 +59,6 @@ pub(super) async fn logs(
 #[derive(Serialize, JsonSchema)]
 pub(super) struct AlertList {
     alerts: Vec<AlertReport>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct AlertTest {
-    pub deliveries: Vec<TestDelivery>,
 }
 
 pub(super) async fn test_alerts(api: Api) -> Answer<Json<AlertTest>> {

@@ -327,7 +327,7 @@ async fn a_draining_node_is_alive_and_not_ready() {
 pub(super) struct NoCertificates;
 
 impl super::Certificates for NoCertificates {
-    fn list(&self) -> Vec<super::CertificateStatus> {
+    fn list(&self) -> Vec<starling_api::certificates::CertificateStatus> {
         Vec::new()
     }
 

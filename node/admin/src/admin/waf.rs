@@ -11,6 +11,7 @@ use axum::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
+use starling_api::waf::{ListedExclusion, WafChange, WafReport, WafService, WafSet};
 use starling_base::{records::CommitError, tasks::spawn_blocking};
 use starling_firewall::{EXCLUSIONS, Exclusion, Files, SETS, Set};
 use starling_proto::settings::formats::{NAME_RULE, is_name};
@@ -29,57 +30,10 @@ const ARCHIVE_BYTES_MAX: usize = 16 << 20;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const EXCLUSIONS_MAX: usize = 500;
 
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WafReport {
-    /// The services that have a firewall.
-    pub services: Vec<WafService>,
-    /// The sets of the mesh.
-    pub sets: Vec<WafSet>,
-    pub exclusions: Vec<ListedExclusion>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WafService {
-    pub name: String,
-    /// `detect` or `block`.
-    pub mode: String,
-    pub paranoia: u8,
-    pub threshold: u32,
-    /// Its name is the value of `rules`.
-    pub set: WafSet,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WafSet {
-    pub name: String,
-    /// The number of its rules. There is none if this node lacks the set.
-    pub rules: Option<usize>,
-    pub version: Option<String>,
-    /// Why this node does not use its latest version.
-    pub problem: Option<String>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ListedExclusion {
-    pub service: String,
-    /// An exclusion in the service's definition has none.
-    pub id: Option<String>,
-    pub exclusion: Exclusion,
-}
-
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewExclusions {
     exclusions: Vec<Exclusion>,
-}
-
-/// The result of a change of a set or of exclusions.
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WafChange {
-    /// What was changed.
-    pub summary: String,
-    /// The nodes that are not known to use the change yet.
-    pub missing: Vec<Missing>,
 }
 
 /// Waits until requests see the node's catalog. The reply has the sets that it cannot use, with the reasons.
@@ -146,7 +100,7 @@ pub(super) async fn put_set(api: Api, Path(name): Path<String>, request: Request
     let archive = body_within(request, ARCHIVE_BYTES_MAX, CHANGE_TIMEOUT).await?;
     let check = move || {
         let files = Files::of_archive(&archive)?;
-        Ok((files.to_record()?, files.compile()?))
+        Ok((files.to_record()?, Set::compile(&files)?))
     };
     let checked = spawn_blocking(check).await;
     // While `set` lives, this node need not compile the record again.

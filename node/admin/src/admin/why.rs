@@ -1,18 +1,18 @@
 //! `/v1/why`: where in the mesh the object of a request is cached, or why it is not.
 
 use axum::Json;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use starling_analytics::{Missing, SET_COOKIE_DAYS};
+use starling_api::why::{TrialRequest, WhyReport, WhyReportWithRule};
 use starling_edge::{
     Advice, CachedCopy, Evidence, Finding, Inspection, InspectionWithEvidence, cookies::CookieSource,
 };
+use starling_proto::text::span;
 
 use super::{
-    AdminState, Answer, Api, ApiError, JsonBody, Permit, TrialRequest,
+    AdminState, Answer, Api, ApiError, JsonBody, Permit,
     calls::NodeCall,
-    remedy::{self, Ground, OfferedRule},
-    span,
+    remedy::{self, Ground},
+    request_of,
 };
 
 const BROWSERS_CODINGS: &str = "Accept-Encoding: gzip, deflate, br, zstd";
@@ -20,33 +20,6 @@ const BROWSERS_CODINGS: &str = "Accept-Encoding: gzip, deflate, br, zstd";
 const FINAL_REASONS: [&str; 6] = ["cached", "answered", "bypass", "method", "request", "checked"];
 /// The results that a lifetime can improve.
 const REASONS_OF_LIFETIME: [&str; 4] = ["freshness-unsaid", "stale", "no-cache", "unconfirmed"];
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct WhyReport {
-    /// The URL as it was read, with its scheme.
-    pub url: String,
-    pub service: Option<String>,
-    /// The cache key, as `/v1/ring` takes it.
-    pub key: Option<String>,
-    /// Whether a node has a fresh response that it would serve to this request.
-    pub cached: bool,
-    #[serde(flatten)]
-    pub finding: Finding,
-    /// All variants of the key at all nodes.
-    pub copies: Vec<CachedCopy>,
-    /// The nodes that could not be asked.
-    pub missing: Vec<Missing>,
-}
-
-/// A [`WhyReport`], which is released and cannot grow, with the rule that it offers.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Why", description = "Where the object of a request is cached, or why it is not.")]
-pub struct WhyReportWithRule {
-    #[serde(flatten)]
-    pub report: WhyReport,
-    /// It is null unless a rule for this path is safe.
-    pub rule: Option<OfferedRule>,
-}
 
 pub(super) async fn why(
     api: Api,
@@ -62,7 +35,7 @@ pub(super) async fn why(
     } else {
         Ground::Response(evidence)
     };
-    let rule = remedy::offer(&api.state, trial.build()?, ground).await?;
+    let rule = remedy::offer(&api.state, request_of(&trial)?, ground).await?;
     Ok(Json(WhyReportWithRule { report, rule }))
 }
 
@@ -75,7 +48,7 @@ async fn ask_like_a_browser(
     let is_coded = |copy: &CachedCopy| copy.variant.iter().any(|field| field.starts_with("accept-encoding:"));
     if !report.copies.iter().any(is_coded)
         || FINAL_REASONS.contains(&&*report.finding.reason)
-        || trial.build()?.fields.has("accept-encoding")
+        || request_of(&trial)?.fields.has("accept-encoding")
     {
         return Ok((report, evidence));
     }
@@ -98,7 +71,7 @@ async fn name_costly_cookies(
         return Ok(Vec::new());
     };
     let finding = &mut report.finding;
-    let names = api.state.edge()?.costly_cookies(trial.build()?, &finding.reason);
+    let names = api.state.edge()?.costly_cookies(request_of(trial)?, &finding.reason);
     if names.is_empty() || (finding.reason == "vary-miss" && !report.copies.iter().any(varies_by_cookie)) {
         return Ok(Vec::new());
     }
@@ -134,7 +107,7 @@ fn varies_by_cookie(copy: &CachedCopy) -> bool {
 }
 
 async fn ask(api: &Api, permit: &Permit, trial: TrialRequest) -> Answer<(WhyReport, Evidence)> {
-    let request = trial.build()?;
+    let request = request_of(&trial)?;
     let url = format!("{}://{}{}", request.scheme.as_str(), request.authority, request.target);
     let services = api.state.edge()?.current_services();
     let service = services.for_authority(&request.authority).map(|service| service.name.to_string());
@@ -204,7 +177,7 @@ impl NodeCall for TrialRequest {
     type Reply = Option<InspectionWithEvidence>;
 
     async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
-        let inspected = state.edge()?.inspect_with_evidence(self.build()?).await;
+        let inspected = state.edge()?.inspect_with_evidence(request_of(&self)?).await;
         inspected.map_err(|error| ApiError::unavailable(error.to_string()))
     }
 }

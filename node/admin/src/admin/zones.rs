@@ -4,33 +4,25 @@ use std::{collections::BTreeSet, time::Duration};
 
 use axum::{Json, extract::Path};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use starling_anycast::dns::ZoneSettings;
+use starling_api::{
+    dns::{ZoneChange, ZoneStatus, ZonesReport},
+    report,
+    settings::SettingsChange,
+};
 use starling_base::channels::seen;
 use starling_proto::{purge::kinds::SETTING, roster::Roster};
 use toml::{Table, Value};
 
-use super::{Answer, Api, ApiError, JsonBody, SettingsChange, mesh_settings::check};
+use super::{
+    Answer, Api, ApiError, JsonBody,
+    mesh_settings::{check, edit_section, settled},
+};
 
 /// The time for the nodes to enter their new listeners in the roster.
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(5);
 const ALIASES_MAX: usize = 20;
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ZonesReport {
-    pub zones: Vec<ZoneStatus>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ZoneStatus {
-    pub name: String,
-    /// The NS and glue records for the parent zone, as lines of a zone file.
-    pub delegation: Vec<String>,
-    /// CNAME records that lead hosts of services into the zone; at most 20. A host whose certificate comes first has none.
-    pub aliases: Vec<String>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -41,16 +33,8 @@ pub(super) struct NewZone {
     port: Option<u16>,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ZoneChange {
-    #[serde(flatten)]
-    pub change: SettingsChange,
-    /// It is empty if this node does not serve the zone.
-    pub zones: Vec<ZoneStatus>,
-}
-
 pub(super) async fn list(api: Api) -> Answer<Json<ZonesReport>> {
-    Ok(Json(ZonesReport { zones: served(&api)? }))
+    Ok(Json(report!(ZonesReport { zones: served(&api)? })))
 }
 
 pub(super) async fn enable(
@@ -84,10 +68,10 @@ pub(super) async fn enable(
             }
             geo.insert(key.to_owned(), sources.into());
         };
-        change.edit(&api, "geo", None, &|now| edited(now, "geo", add_source)).await?;
+        edit_section(&mut change, &api, "geo", None, &|now| edited(now, "geo", add_source)).await?;
     }
-    change.edit(&api, "dns", None, &add_zone).await?;
-    let change = change.settled(&api).await;
+    edit_section(&mut change, &api, "dns", None, &add_zone).await?;
+    let change = settled(change, &api).await;
     let mut catalog = api.state.records.watch();
     let listed = seen(&mut catalog, |catalog| {
         let roster = Roster::of(catalog);
@@ -117,8 +101,8 @@ pub(super) async fn disable(api: Api, Path(zone): Path<String>) -> Answer<Json<S
             false => Ok(text.filter(|_| after > 0)),
         }
     };
-    change.edit(&api, "dns", None, &edit).await?;
-    Ok(Json(change.settled(&api).await))
+    edit_section(&mut change, &api, "dns", None, &edit).await?;
+    Ok(Json(settled(change, &api).await))
 }
 
 /// Changes a table of a text. The text keeps its comments only if nothing changes.
@@ -177,7 +161,7 @@ fn status(zone: &ZoneSettings, hosts: &[&String]) -> ZoneStatus {
     let alias = |host: &&String| Some(line(host, "CNAME", zone.cname_target(host)? + "."));
     let aliases =
         hosts.iter().filter(|host| may_be_alias(host)).filter_map(alias).take(ALIASES_MAX).collect();
-    ZoneStatus { name, delegation, aliases }
+    report!(ZoneStatus { name, delegation, aliases })
 }
 
 fn plain(name: &str) -> String {

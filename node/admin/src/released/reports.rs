@@ -2,12 +2,14 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::{
+    mesh::PeerStatus,
+    status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StoreStatus},
+};
 use starling_cluster::{purges::PurgeReceipt, roster::RegionReport};
 use starling_edge::RuleReport;
 
-use crate::admin::{
-    self, CacheStatus, MeshStatus, OriginStatus, PeerStatus, RegionStatus, ServiceSource, StoreStatus,
-};
+use crate::admin::ServiceSource;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Status")]
@@ -44,7 +46,7 @@ pub struct StatusReport {
     pub group: Option<RegionStatus>,
 }
 
-impl From<StatusReport> for admin::StatusReport {
+impl From<StatusReport> for starling_api::status::StatusReport {
     fn from(released: StatusReport) -> Self {
         let StatusReport {
             node,
@@ -100,7 +102,7 @@ pub struct PeersReport {
     pub peers: Vec<PeerStatus>,
 }
 
-impl From<PeersReport> for admin::PeersReport {
+impl From<PeersReport> for starling_api::mesh::PeersReport {
     fn from(released: PeersReport) -> Self {
         let PeersReport { node, id, peers } = released;
         Self { node, id, peers, caches: Vec::new(), paths: Vec::new(), next: None }
@@ -123,7 +125,7 @@ pub struct NewInvite {
     pub addresses: Vec<String>,
 }
 
-impl From<NewInvite> for admin::NewInvite {
+impl From<NewInvite> for starling_api::invites::NewInvite {
     fn from(released: NewInvite) -> Self {
         let NewInvite { uses, reusable, lifetime_ms, addresses } = released;
         Self { uses, reusable, lifetime_ms, addresses, cache: false }
@@ -147,7 +149,7 @@ pub struct InviteStatus {
     pub token: Option<String>,
 }
 
-impl From<InviteStatus> for admin::InviteStatus {
+impl From<InviteStatus> for starling_api::invites::InviteStatus {
     fn from(released: InviteStatus) -> Self {
         let InviteStatus { id, state, expires_at, uses, used_by, token } = released;
         Self { id, state, expires_at, uses, used_by, token, cache: false }
@@ -175,7 +177,7 @@ pub struct ServiceStatus {
     pub problem: Option<String>,
 }
 
-impl From<ServiceStatus> for admin::ServiceStatus {
+impl From<ServiceStatus> for starling_api::services::ServiceStatus {
     fn from(released: ServiceStatus) -> Self {
         let ServiceStatus { name, hosts, origins, source, definition, file_definition, version, problem } =
             released;
@@ -205,7 +207,7 @@ pub struct RulesReport {
     pub definition: Option<String>,
 }
 
-impl From<RulesReport> for admin::RulesReport {
+impl From<RulesReport> for starling_api::rules::RulesReport {
     fn from(released: RulesReport) -> Self {
         let RulesReport { rules, missing, definition } = released;
         Self { rules, missing, definition, etag: None }

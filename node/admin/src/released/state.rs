@@ -4,6 +4,10 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, TryFutureExt};
 use starling_anycast::Routes;
+use starling_api::{
+    routes::{DrainBody, DrainStatus, RoutesReport},
+    warm::WarmResult,
+};
 use starling_base::{
     clock::Clock,
     metrics::Metrics,
@@ -12,6 +16,7 @@ use starling_base::{
 };
 use starling_bucket::Buckets;
 use starling_cluster::{purges::Purger, roster::RosterManager};
+use starling_inputs::urls::TargetUrl;
 use starling_link::rpc::Nodes;
 use starling_proto::{
     NodeId,
@@ -25,9 +30,8 @@ use tokio::sync::watch;
 
 use super::reports::StatusReport;
 use crate::admin::{
-    self, Certificates, CheckService, Checker, Cluster, DnsTargets, DrainBody, DrainStatus, Examine, Getter,
-    KeyOf, Operation, Operations, RoutesReport, SearchRequests, ServiceKey, ServiceViews, TargetUrl,
-    WarmResult,
+    self, Certificates, CheckService, Checker, Cluster, DnsTargets, Examine, Getter, KeyOf, Operation,
+    Operations, SearchRequests, ServiceKey, ServiceViews,
 };
 
 /// The operations on a node other than purges.

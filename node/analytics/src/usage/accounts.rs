@@ -2,11 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use starling_base::{
-    problem::Problem,
-    shares::{Shares, is_nearly_used},
-    text::size,
-};
+use starling_api::shares::{Shares, is_nearly_used};
+use starling_base::{problem::Problem, text::size};
 use starling_bucket::{service_of, stored_bytes};
 use starling_proto::purge::{
     Catalog,

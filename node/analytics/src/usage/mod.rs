@@ -21,6 +21,7 @@ use std::{
 };
 
 use parking_lot::MutexGuard;
+pub use starling_api::usage::{ServiceUsage, UsageReport, UsageState};
 use starling_base::{
     clock::next_tick,
     metrics::{By, Collector, Scrape, expose},
@@ -29,15 +30,12 @@ use starling_base::{
 use starling_proto::{NodeId, members::Status};
 use tokio::time::sleep;
 
-use self::accounts::Standing;
+pub use self::month::Month;
 pub(crate) use self::{
     accounts::Accounts,
     ledger::{Ledger, Totals},
 };
-pub use self::{
-    month::Month,
-    report::{ServiceUsage, UsageReport, UsageState},
-};
+use self::{accounts::Standing, report::usage_of};
 use crate::{
     Analytics, Coverage, Error, Filter, Inner, Request, Window, blocking,
     collector::NO_SERVICE,
@@ -86,7 +84,7 @@ impl Meter {
         let accounts = self.accounts();
         let row = |service: String| {
             let standing = Standing { totals: ledger.of(&service), ..accounts.standing(&service) };
-            let row = ServiceUsage::new(service, &standing);
+            let row = usage_of(service, &standing);
             if month == accounts.month { row } else { ServiceUsage { state: UsageState::Ok, ..row } }
         };
         UsageReport {

@@ -1,83 +1,24 @@
 //! The use of all services in one month, as the API returns it.
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use starling_base::shares::Shares;
+use starling_api::usage::{ServiceUsage, UsageState};
 
 use super::accounts::Standing;
-use crate::Coverage;
 
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct UsageReport {
-    /// A calendar month in UTC, such as `2027-01`.
-    pub month: String,
-    /// The months that are kept, the latest first.
-    pub months: Vec<String>,
-    /// The services by name, with those that were deleted after some use.
-    pub services: Vec<ServiceUsage>,
-    pub coverage: Coverage,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ServiceUsage {
-    pub service: String,
-    /// The finished requests of visitors.
-    pub requests: u64,
-    /// The body bytes of the responses, as in the access log.
-    pub bytes: u64,
-    /// The highest `storage_bytes` of the month.
-    pub storage_peak_bytes: u64,
-    /// The present length of the served files, and of the code, assets and key-value data of functions.
-    pub storage_bytes: u64,
-    /// The present shares of the service's grant.
-    pub shares: Shares,
-    pub state: UsageState,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum UsageState {
-    /// No limit is near, or the month is over.
-    Ok,
-    /// The service has reached its alert, or 80 % of a limit.
-    Warning,
-    /// The service has reached a monthly limit.
-    Refusing,
-}
-
-impl UsageReport {
-    /// The report as a table of RFC 4180. The name of a service has no character that needs quotes.
-    pub fn to_csv(&self) -> String {
-        let mut text = "month,service,requests,bytes,storage_peak_bytes\r\n".to_owned();
-        text.extend(self.services.iter().map(|row| {
-            // A spreadsheet takes a cell that begins with a hyphen for a formula, unless an apostrophe marks it as text.
-            let mark = if row.service.starts_with('-') { "'" } else { "" };
-            format!(
-                "{},{mark}{},{},{},{}\r\n",
-                self.month, row.service, row.requests, row.bytes, row.storage_peak_bytes
-            )
-        }));
-        text
-    }
-}
-
-impl ServiceUsage {
-    pub(super) fn new(service: String, standing: &Standing) -> Self {
-        let state = if standing.is_over_limit() {
-            UsageState::Refusing
-        } else if standing.problems(&service).is_empty() {
-            UsageState::Ok
-        } else {
-            UsageState::Warning
-        };
-        Self {
-            service,
-            requests: standing.totals.requests,
-            bytes: standing.totals.bytes,
-            storage_peak_bytes: standing.totals.storage_peak_bytes,
-            storage_bytes: standing.stored_bytes,
-            shares: standing.shares,
-            state,
-        }
+pub(super) fn usage_of(service: String, standing: &Standing) -> ServiceUsage {
+    let state = if standing.is_over_limit() {
+        UsageState::Refusing
+    } else if standing.problems(&service).is_empty() {
+        UsageState::Ok
+    } else {
+        UsageState::Warning
+    };
+    ServiceUsage {
+        service,
+        requests: standing.totals.requests,
+        bytes: standing.totals.bytes,
+        storage_peak_bytes: standing.totals.storage_peak_bytes,
+        storage_bytes: standing.stored_bytes,
+        shares: standing.shares,
+        state,
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use starling_api::bgp::Family;
 use starling_proto::traffic::{Advert, Attributes, Prefix};
 use tracing::error;
 
-use super::message::{Family, UpdateOptions};
+use super::message::UpdateOptions;
 
 /// The routes sent to one peer.
 #[derive(Debug, Default)]

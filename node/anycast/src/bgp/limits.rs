@@ -2,9 +2,8 @@
 
 use std::collections::HashSet;
 
+use starling_api::bgp::Family;
 use starling_proto::traffic::{Advert, Prefix};
-
-use super::message::Family;
 
 /// The prefixes that a router has announced and not withdrawn.
 #[derive(Default)]

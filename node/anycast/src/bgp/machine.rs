@@ -29,6 +29,7 @@ use std::{
 
 use bytes::Bytes;
 use rustbgpd_wire::{EncodeError, NotificationCode};
+use starling_api::bgp::{Family, Phase};
 use starling_proto::{
     Backoff,
     traffic::{Advert, Prefix},
@@ -37,7 +38,7 @@ use starling_proto::{
 use super::{
     adj_rib_out::AdjRibOut,
     limits::{self, Received},
-    message::{self, Family, Notification, Open, PeerMessage, UpdateOptions},
+    message::{self, Notification, Open, PeerMessage, UpdateOptions},
     settings::PeerSettings,
 };
 
@@ -53,24 +54,6 @@ const LIMIT_WAIT_MS: u64 = 300_000;
 
 /// KEEPALIVEs in a hold time (RFC 4271 section 4.4).
 const KEEPALIVES_PER_HOLD: u64 = 3;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "BgpState")]
-pub enum Phase {
-    /// Waiting for the next connection attempt.
-    Idle,
-    /// A connection is being made.
-    Connect,
-    /// Waiting for the router's OPEN.
-    OpenSent,
-    /// Waiting for the router's first KEEPALIVE.
-    OpenConfirm,
-    /// The router has this node's routes.
-    Established,
-    /// The node is leaving.
-    Stopped,
-}
 
 #[derive(Debug)]
 pub enum Input {

@@ -18,6 +18,7 @@ use rustbgpd_wire::{
     NotificationCode, NotificationMessage, OpenMessage, PathAttribute, Prefix as WirePrefix, Safi,
     UpdateMessage, decode_message, encode_message, notification, peek_message_length,
 };
+use starling_api::bgp::Family;
 use starling_proto::traffic::{Attributes, Origin, PREPENDS_MAX, Prefix};
 
 use super::settings::AS_TRANS;
@@ -80,38 +81,6 @@ impl Update {
             WirePrefix::V6(prefix) => Prefix::new(prefix.addr.into(), prefix.len).ok(),
         };
         [withdrawn, announced].map(|prefixes| prefixes.into_iter().filter_map(read).collect())
-    }
-}
-
-/// The supported address families.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
-    schemars::JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "AddressFamily")]
-pub enum Family {
-    /// IPv4 unicast.
-    V4,
-    /// IPv6 unicast.
-    V6,
-}
-
-impl Family {
-    pub fn of(prefix: &Prefix) -> Self {
-        match prefix {
-            Prefix::V4(_) => Self::V4,
-            Prefix::V6(_) => Self::V6,
-        }
     }
 }
 

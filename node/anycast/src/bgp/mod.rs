@@ -35,63 +35,28 @@ mod tests;
 
 use std::{io, net::SocketAddr};
 
-use starling_proto::traffic::Prefix;
+pub use starling_api::bgp::{Family, PeerState, Phase};
 
 pub(super) use self::settings::as_number;
 pub use self::{
-    machine::Phase,
-    message::Family,
     password::Password,
     settings::{PeerSettings, Settings},
     speaker::Bgp,
 };
 
-/// The state of the session with one router.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
-#[schemars(rename = "Router")]
-pub struct PeerState {
-    /// The router.
-    pub router: SocketAddr,
-    /// Its AS number.
-    pub asn: u32,
-    /// The session state.
-    pub phase: Phase,
-    /// The negotiated address families.
-    pub families: Vec<Family>,
-    /// The prefixes advertised to the router, excluding updates that are still queued.
-    #[schemars(with = "Vec<String>")]
-    pub advertised: Vec<Prefix>,
-    /// The prefixes that `prefixes_max` keeps from the router.
-    #[serde(default)]
-    #[schemars(with = "Vec<String>")]
-    pub withheld: Vec<Prefix>,
-    /// The hold time agreed on, in milliseconds.
-    pub hold_ms: u64,
-    /// Sessions that came up since the start.
-    pub sessions: u64,
-    /// UPDATEs received from the router. All are ignored.
-    pub updates_ignored: u64,
-    /// Why the session is down.
-    pub fault: Option<String>,
-    /// The BFD state, if BFD is enabled.
-    pub bfd: Option<bfd::State>,
-}
-
-impl PeerState {
-    fn new(peer: &PeerSettings) -> Self {
-        Self {
-            router: SocketAddr::new(peer.address, peer.port),
-            asn: peer.asn,
-            phase: Phase::Idle,
-            families: Vec::new(),
-            advertised: Vec::new(),
-            withheld: Vec::new(),
-            hold_ms: 0,
-            sessions: 0,
-            updates_ignored: 0,
-            fault: None,
-            bfd: peer.bfd.as_ref().map(|_| bfd::State::Down),
-        }
+fn idle_state(peer: &PeerSettings) -> PeerState {
+    PeerState {
+        router: SocketAddr::new(peer.address, peer.port),
+        asn: peer.asn,
+        phase: Phase::Idle,
+        families: Vec::new(),
+        advertised: Vec::new(),
+        withheld: Vec::new(),
+        hold_ms: 0,
+        sessions: 0,
+        updates_ignored: 0,
+        fault: None,
+        bfd: peer.bfd.as_ref().map(|_| bfd::State::Down),
     }
 }
 

@@ -10,6 +10,7 @@ use std::{io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::{Buf, BytesMut};
 use socket2::SockRef;
+use starling_api::bgp::Phase;
 use starling_proto::traffic::Advert;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -22,8 +23,8 @@ use tracing::{debug, info, warn};
 
 use super::{
     super::wait::until,
-    PeerState, bfd,
-    machine::{Input, Machine, Output, Phase},
+    PeerState, bfd, idle_state,
+    machine::{Input, Machine, Output},
     mark,
     message::{self, MESSAGE_BYTES_MAX},
     send_as_neighbour,
@@ -87,7 +88,7 @@ impl Session {
     ) -> (Self, watch::Receiver<PeerState>) {
         let first = wanted.borrow_and_update().clone();
         let machine = Machine::new(settings.asn, settings.router_id, peer.clone(), first);
-        let (report, reports) = watch::channel(PeerState::new(&peer));
+        let (report, reports) = watch::channel(idle_state(&peer));
         let session = Self {
             peer,
             machine,

@@ -18,6 +18,7 @@ mod written;
 use std::{collections::HashSet, net::IpAddr, sync::Arc};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+pub use starling_api::dns::{Candidate, Explanation};
 use starling_base::metrics::Counter;
 use starling_proto::{
     places::Point,
@@ -25,7 +26,6 @@ use starling_proto::{
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-pub use self::explain::{Candidate, Explanation};
 use self::{
     rank::{Decision, Purpose},
     written::Written,

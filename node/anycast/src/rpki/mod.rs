@@ -16,14 +16,15 @@ mod validity;
 
 use std::sync::Arc;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+pub use starling_api::rpki::{PrefixValidity, Report, Validity};
 use starling_base::tasks::Tasks;
 use starling_proto::{settings::Section, traffic::Prefix};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
-use self::client::{Client, Session};
-pub use self::validity::{PrefixValidity, Validity};
+use self::{
+    client::{Client, Session},
+    validity::validity_of,
+};
 use crate::bgp::as_number;
 
 starling_proto::settings! {
@@ -36,21 +37,6 @@ starling_proto::settings! {
         asn: Option<u32> = as_number().optional().shown("the announcer's `asn`"),
     }
     then Self::check;
-}
-
-/// The validity of the node's prefixes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Rpki")]
-pub struct Report {
-    /// The AS that originates the prefixes.
-    pub asn: u32,
-    /// The validator that was asked last.
-    pub validator: String,
-    /// Why the session is down.
-    pub fault: Option<String>,
-    /// The time since a validator last confirmed the ROAs.
-    pub age_s: Option<u64>,
-    pub prefixes: Vec<PrefixValidity>,
 }
 
 /// A session with the validators, which ends when this is dropped.
@@ -90,21 +76,8 @@ impl Monitor {
             validator: session.validator.clone(),
             fault: session.fault.clone(),
             age_s: data.map(|data| data.confirmed.elapsed().as_secs()),
-            prefixes: self.prefixes.iter().map(|prefix| PrefixValidity::of(*prefix, asn, roas)).collect(),
+            prefixes: self.prefixes.iter().map(|prefix| validity_of(*prefix, asn, roas)).collect(),
         }
-    }
-}
-
-impl Report {
-    /// What an operator must act on.
-    pub fn problems(&self) -> impl Iterator<Item = String> {
-        let invalid =
-            self.prefixes.iter().filter(|one| one.validity == Validity::Invalid).map(|one| {
-                format!("{} is RPKI-invalid, so many networks drop it: {}", one.prefix, one.reason)
-            });
-        invalid.chain(
-            self.fault.iter().map(|fault| format!("no RPKI validator answers, and all routes stay: {fault}")),
-        )
     }
 }
 

@@ -2,67 +2,29 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::rpki::{PrefixValidity, Validity};
 use starling_proto::traffic::Prefix;
 
 use super::pdu::Roa;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Validity {
-    Valid,
-    Invalid,
-    /// No ROA covers the prefix.
-    NotFound,
-    /// The node has no current ROAs.
-    Unknown,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PrefixValidity {
-    #[schemars(with = "String")]
-    pub prefix: Prefix,
-    pub validity: Validity,
-    pub reason: String,
-    /// A matching ROA allows longer prefixes too, which a hijacker can announce with a forged origin (RFC 9319).
-    pub is_loose: bool,
-}
-
-impl Validity {
-    pub const ALL: [Self; 4] = [Self::Valid, Self::Invalid, Self::NotFound, Self::Unknown];
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Valid => "valid",
-            Self::Invalid => "invalid",
-            Self::NotFound => "not_found",
-            Self::Unknown => "unknown",
+pub(super) fn validity_of(prefix: Prefix, asn: u32, roas: Option<&BTreeSet<Roa>>) -> PrefixValidity {
+    let length = prefix.prefix_len();
+    let covering = || roas.into_iter().flatten().filter(|roa| roa.prefix.contains(&prefix));
+    // AS 0 matches no route (RFC 6483 section 4).
+    let of_asn = covering().filter(|roa| roa.asn == asn && asn != 0).max_by_key(|roa| roa.length_max);
+    let (validity, reason) = match (of_asn, covering().next_back()) {
+        (Some(roa), _) if roa.length_max > length => {
+            (Validity::Valid, format!("{roa}; a maxLength of {length} would keep out forged longer prefixes"))
         }
-    }
-}
-
-impl PrefixValidity {
-    pub(super) fn of(prefix: Prefix, asn: u32, roas: Option<&BTreeSet<Roa>>) -> Self {
-        let length = prefix.prefix_len();
-        let covering = || roas.into_iter().flatten().filter(|roa| roa.prefix.contains(&prefix));
-        // AS 0 matches no route (RFC 6483 section 4).
-        let of_asn = covering().filter(|roa| roa.asn == asn && asn != 0).max_by_key(|roa| roa.length_max);
-        let (validity, reason) = match (of_asn, covering().next_back()) {
-            (Some(roa), _) if roa.length_max > length => (
-                Validity::Valid,
-                format!("{roa}; a maxLength of {length} would keep out forged longer prefixes"),
-            ),
-            (Some(roa), _) if roa.length_max == length => (Validity::Valid, roa.to_string()),
-            (Some(roa), _) => (Validity::Invalid, format!("it is too long: {roa}")),
-            (None, Some(roa)) => (Validity::Invalid, format!("no ROA names AS{asn}: {roa}")),
-            (None, None) if roas.is_some() => {
-                (Validity::NotFound, "no ROA covers it, so any AS may announce it".into())
-            }
-            (None, None) => (Validity::Unknown, "no validator has sent current ROAs".into()),
-        };
-        Self { prefix, validity, reason, is_loose: of_asn.is_some_and(|roa| roa.length_max > length) }
-    }
+        (Some(roa), _) if roa.length_max == length => (Validity::Valid, roa.to_string()),
+        (Some(roa), _) => (Validity::Invalid, format!("it is too long: {roa}")),
+        (None, Some(roa)) => (Validity::Invalid, format!("no ROA names AS{asn}: {roa}")),
+        (None, None) if roas.is_some() => {
+            (Validity::NotFound, "no ROA covers it, so any AS may announce it".into())
+        }
+        (None, None) => (Validity::Unknown, "no validator has sent current ROAs".into()),
+    };
+    PrefixValidity { prefix, validity, reason, is_loose: of_asn.is_some_and(|roa| roa.length_max > length) }
 }
 
 impl fmt::Display for Roa {

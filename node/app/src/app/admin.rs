@@ -4,9 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use futures_util::FutureExt;
 use starling_acme::{Acme, Targets};
-use starling_admin::admin::{
-    AdminState, Checker, Getter, HostCertificate, Operations, RecordMetrics, TargetUrl,
-};
+use starling_admin::admin::{AdminState, Checker, Getter, HostCertificate, Operations, RecordMetrics};
 use starling_analytics::{Analytics, usage::Meter};
 use starling_base::{
     handler::{Request, Scheme},
@@ -15,6 +13,7 @@ use starling_base::{
 };
 use starling_edge::Edge;
 use starling_forward::Forwarder;
+use starling_inputs::urls::TargetUrl;
 use starling_link::{LinkMetrics, rpc::Nodes};
 use starling_proto::{Key, roster::Roster};
 use starling_state::services::{Reconciler, staging::StagedMetrics};

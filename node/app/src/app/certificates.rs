@@ -13,10 +13,9 @@ use starling_acme::{
     Acme, AcmeError, Channels, Exchange, OTHER_SECRET, Orderer, Peers, Pending, Prove, Source, Targets,
     UploadError, Uploads,
 };
-use starling_admin::admin::{
-    self, ApiError, CertificateSource, CertificateStatus, PendingCertificate, PendingState,
-};
+use starling_admin::admin::{self, ApiError};
 use starling_anycast::dns;
+use starling_api::certificates::{CertificateSource, CertificateStatus, PendingCertificate, PendingState};
 use starling_base::{access_log::timestamp, clock::Clock, secret::ClusterSecret, tasks::Tasks};
 use starling_cluster::region::GroupStatus;
 use starling_front as front;

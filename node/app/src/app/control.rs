@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use starling_admin::admin::{
-    Control, ControlError, DrainBody, DrainStatus, Operation, TargetUrl, WarmResult,
+use starling_admin::admin::{Control, ControlError, Operation};
+use starling_api::{
+    routes::{DrainBody, DrainStatus},
+    warm::WarmResult,
 };
 use starling_base::records::EditError;
 use starling_edge::Edge;
+use starling_inputs::urls::TargetUrl;
 use starling_proto::purge::{Catalog, EntryId};
 use starling_state::services::Setter;
 use tokio::sync::watch;

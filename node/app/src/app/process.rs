@@ -5,7 +5,7 @@ use std::{net::SocketAddr, path::PathBuf};
 use anyhow::Context;
 use futures_util::{FutureExt, future::OptionFuture};
 use serde_json::json;
-use starling_admin::admin::DrainBody;
+use starling_api::routes::DrainBody;
 use starling_base::{
     channels::seen,
     listen::{PassedSocket, inherited},

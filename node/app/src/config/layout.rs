@@ -1,5 +1,6 @@
 //! The places in a text where the keys of a service may stand: at the top, below `services.`, or in one of `[[services]]`.
 
+use starling_inputs::definition::name_of;
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -66,21 +67,6 @@ pub(super) fn as_service<'t>(
     let DeValue::Table(service) = service else { return Err((at, "write [[services]]".to_owned())) };
     merge(&mut root, service)?;
     Ok((root, warnings))
-}
-
-/// The names in `[[services]]`. There are none unless each has one.
-pub fn service_names(text: &str) -> Vec<String> {
-    let root = DeTable::parse_recoverable(text).0.into_inner();
-    let all = root.get("services").and_then(|all| all.get_ref().as_array());
-    all.into_iter()
-        .flatten()
-        .map(|one| name_of(one).map(str::to_owned))
-        .collect::<Option<_>>()
-        .unwrap_or_default()
-}
-
-fn name_of<'a>(service: &'a Spanned<DeValue<'_>>) -> Option<&'a str> {
-    service.get_ref().as_table()?.get("name")?.get_ref().as_str()
 }
 
 /// Removes the sections that only a node's file has. `prefetch` is a table there, and a switch in a service.

@@ -49,12 +49,12 @@ use std::{
 use starling_admin::admin;
 use starling_anycast::{self as anycast, Sidecar, sidecar};
 use starling_base::text;
+pub use starling_inputs::definition::service_names;
 use starling_proto::settings::{Declared, Section};
 
 use self::document::Document;
 pub use self::{
     definition::definition,
-    layout::service_names,
     machine::{Disk, Given, given},
     outline::{Outline, without_url_details},
     part::Form,

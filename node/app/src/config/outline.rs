@@ -5,10 +5,10 @@
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    sync::{Arc, LazyLock},
+    sync::Arc,
 };
 
-use regex::Regex;
+pub use starling_inputs::urls::without_url_details;
 use starling_proto::settings::{Content, Value, join};
 
 use super::{
@@ -97,14 +97,6 @@ impl Outline {
     fn get(&self, path: &str) -> Option<&Setting> {
         self.settings.binary_search_by(|setting| (*setting.path).cmp(path)).ok().map(|at| &self.settings[at])
     }
-}
-
-/// Cuts each URL in a text down to its scheme, host and port. User names, paths and queries often hold secrets.
-pub fn without_url_details(text: &str) -> String {
-    static URL: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r#"(://)(?:[^\s"/?#]*@)?([^\s"/?#]*)[^\s"]*"#).expect("the pattern is valid")
-    });
-    URL.replace_all(text, "$1$2").into_owned()
 }
 
 /// Unknown keys are left out, because a line that was pasted by mistake may be one.

@@ -1,6 +1,6 @@
 //! Checks the congestion control of TCP against the configuration and the loss on the paths to peers.
 
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 use starling_link::Link;
 use starling_proto::members::View;
 

@@ -3,7 +3,7 @@
 use std::{ffi::CString, fs, os::unix::fs::MetadataExt, path::Path};
 
 use nix::unistd::{Gid, Uid, User, getgrouplist};
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 
 use crate::config::Config;
 

@@ -10,7 +10,7 @@ use std::{
 
 use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 use starling_front::Http3;
 
 use super::sockets::{self, Holder, Listening, Transport};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::resource::{Resource, getrlimit};
 use serde_json::{Value, json};
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 use starling_base::{
     listen::{self, QUIC_BYTES},
     memory::Budget,
@@ -135,7 +135,7 @@ fn files_max() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use starling_admin::admin::Severity::{Failure, Warning};
+    use starling_api::doctor::Severity::{Failure, Warning};
 
     #[test]
     fn each_limit_is_compared_with_its_setting() {

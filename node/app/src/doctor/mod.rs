@@ -19,7 +19,8 @@ use std::{
 
 use futures_util::FutureExt;
 use serde_json::{Value, json};
-use starling_admin::admin::{Examination, ExaminationRequest, Examine, Finding, StatusReport};
+use starling_admin::admin::{Examination, ExaminationRequest, Examine};
+use starling_api::{doctor::Finding, status::StatusReport};
 use starling_base::{clock::unix_ms, tasks::spawn_blocking};
 use starling_link::Link;
 use starling_service::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 use starling_origin::{FetchErrorKind, OriginHealth};
 use starling_service::service::{Service, Services};
 use tokio::time::timeout;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 use starling_link::{AskErrorKind, Link};
 use starling_proto::{
     NodeId,

@@ -1,7 +1,10 @@
 //! Turns the problems of the status into findings.
 
 use starling_acme::CERTIFY;
-use starling_admin::admin::{Finding, Severity, StatusReport};
+use starling_api::{
+    doctor::{Finding, Severity},
+    status::StatusReport,
+};
 use starling_base::problem::Problem;
 
 use crate::status::Reporter;

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
 use anyhow::ensure;
 use nix::unistd::{AccessFlags, eaccess, geteuid};
-use starling_admin::admin::{Finding, Severity};
+use starling_api::doctor::{Finding, Severity};
 use starling_base::{access_log::Access, identity::KEY_FILE, output::causes};
 use starling_rocksdb::formats;
 

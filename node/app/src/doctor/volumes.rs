@@ -4,7 +4,7 @@ use std::{path::Path, sync::mpsc::sync_channel, thread};
 
 use anyhow::{Context, ensure};
 use nix::unistd::{AccessFlags, eaccess};
-use starling_admin::admin::Finding;
+use starling_api::doctor::Finding;
 use starling_store::{VOLUME_DIRECTORY, VolumeSettings};
 
 use super::CHECK_TIMEOUT;

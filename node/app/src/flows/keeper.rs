@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use starling_anycast::{Routes, bgp::Bgp};
 use starling_base::{records::Records, tasks::spawn_blocking};
 use starling_filter::{BANNED_NETWORKS_MAX, Filter, without_exempt};
-use starling_proto::{Backoff, members::View, roster::Roster};
+use starling_proto::{Backoff, members::View, purge::Catalog, roster::Roster};
 use starling_rules::list::Set;
 use starling_state::lists::Lists;
 use tokio::{sync::watch, time::sleep};
@@ -41,6 +41,8 @@ struct Bans {
     list: String,
     lists: Lists,
     records: Records,
+    /// The public addresses in the roster, and the catalog that they were read from.
+    of_roster: Option<(Arc<Catalog>, Vec<IpAddr>)>,
     view: Option<watch::Receiver<Arc<View>>>,
     bgp: Option<Bgp>,
     trusted_proxies: Vec<IpNet>,
@@ -52,6 +54,7 @@ impl Keeper {
             list,
             lists: core.lists.clone(),
             records: core.records.clone(),
+            of_roster: None,
             view: core.mesh.as_ref().map(|mesh| mesh.gossip.view()),
             bgp: routing.bgp(),
             trusted_proxies: config.front.trusted_proxies.clone(),
@@ -107,15 +110,14 @@ impl Keeper {
             loaded.filter.renew(if flows.is_some() { self.prefixes.clone() } else { Vec::new() })?;
         self.owner.counters.banned_packets.add(banned_packets.saturating_sub(loaded.banned_packets));
         loaded.banned_packets = banned_packets;
-        if let Some(bans) = &self.bans {
-            self.follow_list(bans, &mut loaded)?;
-        }
+        self.follow_list(&mut loaded)?;
         self.loaded = Some(loaded);
         self.retry.reset();
         Ok(())
     }
 
-    fn follow_list(&self, bans: &Bans, loaded: &mut Loaded) -> Result<()> {
+    fn follow_list(&mut self, loaded: &mut Loaded) -> Result<()> {
+        let Some(bans) = &mut self.bans else { return Ok(()) };
         let (parts, exempt) = (bans.lists.parts(&bans.list), bans.exempt());
         let (known_parts, known_exempt) = &loaded.basis;
         if parts.iter().map(Arc::as_ptr).eq(known_parts.iter().map(Arc::as_ptr)) && exempt == *known_exempt {
@@ -152,18 +154,27 @@ impl Keeper {
 
 impl Bans {
     /// The nodes, the routers and the trusted proxies.
-    fn exempt(&self) -> Vec<IpNet> {
+    fn exempt(&mut self) -> Vec<IpNet> {
         let mut addresses = BTreeSet::<IpAddr>::new();
         if let Some(view) = &self.view {
             let view = Arc::clone(&view.borrow());
             let nodes = view.members.iter().map(|(_, member)| member.profile.addresses);
             addresses.extend(nodes.flat_map(|node| [node.mesh.ip(), node.link_quic.ip()]));
         }
-        let roster = Roster::of(&self.records.catalog());
-        addresses
-            .extend(roster.nodes.values().flat_map(|node| &node.public).flat_map(|public| &public.addresses));
+        addresses.extend(self.public_addresses());
         addresses.extend(self.bgp.iter().flat_map(|bgp| bgp.settings().peers).map(|router| router.address));
         addresses.into_iter().map(IpNet::from).chain(self.trusted_proxies.iter().copied()).collect()
+    }
+
+    fn public_addresses(&mut self) -> &[IpAddr] {
+        let catalog = self.records.catalog();
+        self.of_roster.take_if(|(known, _)| !Arc::ptr_eq(known, &catalog));
+        let (_, addresses) = self.of_roster.get_or_insert_with(|| {
+            let roster = Roster::of(&catalog);
+            let public = roster.nodes.values().flat_map(|node| &node.public);
+            (catalog, public.flat_map(|public| &public.addresses).copied().collect())
+        });
+        addresses
     }
 }
 

@@ -6,7 +6,7 @@ mod keeper;
 use std::{io, os::fd::OwnedFd, sync::Arc};
 
 use parking_lot::Mutex;
-use starling_admin::admin::{FlowsReport, Passing, PassingState};
+use starling_api::routes::{FlowsReport, Passing, PassingState};
 use starling_base::{
     identity::Identity,
     listen::PassedSocket,
@@ -105,11 +105,12 @@ impl MovedConnections {
         }
         let (wants_tcp, wants_bans) = (socket.is_some(), config.flows.drop_list.is_some());
         if wants_tcp || wants_bans {
-            self.update(|state| {
+            {
+                let mut state = self.state.lock();
                 state.wants_tcp = wants_tcp;
                 state.wants_bans = wants_bans;
                 state.listeners = copy_listeners(front).ok().map(Arc::from);
-            });
+            }
             // A packet that arrives before the filter resets its client, so the first attempt comes before any route.
             let keeper = Keeper::new(self.clone(), config, core, routing).step().await;
             let keep = self.handed_over.clone().run_until_cancelled_owned(keeper.run());
@@ -126,10 +127,6 @@ impl MovedConnections {
     /// Leaves the work to a successor, once the result is dropped.
     pub fn hand_over_at_drop(&self) -> DropGuard {
         self.handed_over.clone().drop_guard()
-    }
-
-    fn update(&self, change: impl FnOnce(&mut State)) {
-        change(&mut self.state.lock());
     }
 
     pub fn report(&self, own_connections: u64) -> FlowsReport {

@@ -2,8 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use starling_admin::admin::{ControlError, DrainBody, DrainState, DrainStatus};
+use starling_admin::admin::ControlError;
 use starling_anycast::{DrainScope, Routes, Snapshot};
+use starling_api::routes::{DrainBody, DrainState, DrainStatus};
 use starling_base::channels::seen;
 use starling_proto::traffic::{Drain, DrainStep};
 use tokio::{sync::watch, time::timeout};

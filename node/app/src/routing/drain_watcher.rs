@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use starling_admin::admin::DrainState;
 use starling_anycast::{DrainScope, Routes, Snapshot, bgp::Bgp};
+use starling_api::routes::DrainState;
 use starling_base::channels::seen;
 use starling_cluster::{gossip::Gossip, region::Group};
 use starling_front::GracefulClose;

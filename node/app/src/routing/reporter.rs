@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use starling_admin::admin::{PopStatus, RoutesReport};
 use starling_anycast::{DrainScope, bgp::Bgp};
+use starling_api::routes::{PopStatus, RoutesReport};
 use starling_base::clock::Clock;
 use starling_proto::traffic::{Advert, PopName, PopReport, Weights};
 use tokio::sync::watch;

@@ -14,8 +14,8 @@ use std::{
 };
 
 use starling_acme::Acme;
-use starling_admin::admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 use starling_anycast::Routes;
+use starling_api::status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 use starling_base::{clock::Clock, problem::Problem, tasks::Supervisor, trust::Trust};
 use starling_bucket::Buckets;
 use starling_cluster::{purges::Leases, region::GroupStatus, roster::RosterManager};

@@ -22,7 +22,7 @@ impl Reporter {
     /// The problems that modules report.
     fn of_modules(&self) -> Vec<Problem> {
         let mut problems = self.tasks.diagnosis();
-        problems.extend(starling_admin::admin::RecordsReport::diagnosis(&self.records.catalog()));
+        problems.extend(starling_api::records::RecordsReport::diagnosis(&self.records.catalog()));
         problems.extend(self.edge.firewall().kept_sets());
         problems.extend(self.edge.issuer_problems());
         let refused = self.front_counters.clients_of_refused_connects();

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use chrono::{DateTime, Datelike, Timelike, Utc};
+pub use starling_proto::text::timestamp;
 
 /// The length of `1970-01-01T00:00:00.`.
 const SECOND_BYTES: usize = 20;
@@ -28,13 +28,4 @@ pub(super) fn write(ms: u64, out: &mut Vec<u8>) {
 pub(super) fn thousandths(number: u64) -> [u8; 3] {
     let rest = (number % 1_000) as u16;
     [b'0' + (rest / 100) as u8, b'0' + (rest / 10 % 10) as u8, b'0' + (rest % 10) as u8]
-}
-
-/// Milliseconds since the Unix epoch as RFC 3339 in UTC.
-pub fn timestamp(ms: u64) -> String {
-    let time =
-        i64::try_from(ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or(DateTime::<Utc>::MAX_UTC);
-    let (year, month, day) = (time.year(), time.month(), time.day());
-    let (hours, minutes, seconds) = (time.hour(), time.minute(), time.second());
-    format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", ms % 1000)
 }

@@ -1,8 +1,7 @@
 //! `_redirects` and `_headers`.
 
 use http::HeaderMap;
-
-use crate::rules::{HEADERS, REDIRECTS, Rules};
+use starling_inputs::site::pushed::{HEADERS, REDIRECTS, Rules};
 
 #[test]
 fn the_first_redirect_that_matches_applies() {

@@ -7,13 +7,13 @@ use std::{
 
 use serde::Serialize;
 use starling_base::text::printable;
+use starling_commands::{DONE, FAILED, TIMED_OUT, access_logs::Skipped};
 
 use super::{
     announced::Announced,
     differences::{Difference, Kind},
     requests::Replay,
 };
-use crate::{DONE, FAILED, TIMED_OUT, access_logs::Skipped};
 
 /// The servers choose the names of headers. Further ones share a group for each kind.
 const GROUPS_MAX: usize = 500;

@@ -8,12 +8,12 @@ use std::{
 
 use anyhow::Result;
 use http::{HeaderMap, HeaderValue, Method, Uri, header};
-use starling_admin::admin::target_url;
+use starling_commands::access_logs::{self, NO_URL, Stop, Tally};
+use starling_inputs::urls::target_url;
 use starling_logfile::{Field, Record, Skip};
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::CompareOptions;
-use crate::access_logs::{self, NO_URL, Stop, Tally};
 
 /// After so many distinct requests all are forgotten, and may be compared again.
 const REMEMBERED_MAX: usize = 1_500_000;

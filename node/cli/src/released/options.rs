@@ -3,20 +3,22 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use starling_service::rules::ALL_PRESETS;
-
-use crate::{
+use starling_commands::{
     ClientOptions, ConditionalOptions,
     access_logs::Layout,
-    check,
-    cluster::{self, AdmitOptions, Expiry, InitOptions},
-    import,
     input::Base,
-    invites::{self, InvitesOptions},
-    join::CreateOptions,
+    invites::{self, Expiry, InviteCommand, InvitesOptions},
     regions, restore, rules, services,
     staged::StageOptions,
     why::TrialOptions,
+};
+use starling_service::rules::ALL_PRESETS;
+
+use crate::{
+    check,
+    cluster::{self, AdmitOptions, InitOptions},
+    import,
+    join::CreateOptions,
 };
 
 #[derive(Args, Debug)]
@@ -285,18 +287,18 @@ impl From<ClusterCommand> for cluster::ClusterCommand {
     fn from(command: ClusterCommand) -> Self {
         match command {
             ClusterCommand::Create(options) => Self::Create(options),
-            ClusterCommand::Invites(options) => Self::Invites(options),
+            ClusterCommand::Invites(options) => Self::Invite(InviteCommand::Invites(options)),
             ClusterCommand::Init(options) => Self::Init(options),
             ClusterCommand::Admit(options) => Self::Admit(options),
             ClusterCommand::Invite(InviteOptions { uses, reusable, expires, address, client }) => {
-                Self::Invite(invites::InviteOptions {
+                Self::Invite(InviteCommand::Invite(invites::InviteOptions {
                     uses,
                     reusable,
                     expires,
                     address,
                     client,
                     cache: false,
-                })
+                }))
             }
         }
     }

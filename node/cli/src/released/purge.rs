@@ -3,8 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-
-use crate::{
+use starling_commands::{
     client::ClientOptions,
     purge::{self, WaitFor, parse_timeout},
 };

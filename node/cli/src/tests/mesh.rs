@@ -2,7 +2,6 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-use serde_json::json;
 use starling_base::identity::Identity;
 use starling_proto::ticket::{Admission, Ticket, cluster_key_from_text};
 
@@ -104,46 +103,4 @@ fn flags_of_the_mesh_become_keys() {
     ] {
         assert_eq!(flags[key].flag, flag);
     }
-}
-
-#[test]
-fn a_ring_query_takes_a_key_or_a_url() {
-    assert_eq!(ring::path_of(None), "/v1/ring");
-    let key = "00112233445566778899aabbccddeeff";
-    assert_eq!(ring::path_of(Some(key)), format!("/v1/ring?key={key}"));
-    assert_eq!(
-        ring::path_of(Some("https://a.b/c?d=e&f")),
-        "/v1/ring?url=https%3A%2F%2Fa%2Eb%2Fc%3Fd%3De%26f"
-    );
-}
-
-#[test]
-fn peers_and_ring_are_printed_in_columns() {
-    let load = json!({"cpu_permille": 125, "in_flight": 1, "peer_in_flight": 0, "requests_per_s": 40,
-        "bytes_per_s": 2048, "memory_permille": 0, "queue_us": 0});
-    let peer = |name: &str, me: bool, status: &str, load: serde_json::Value| {
-        json!({"node": name, "id": "12D3", "region": "eu", "pop": "lon", "status": status, "passed_over": false,
-            "self": me, "address": "127.0.0.1:7000", "link_quic": null, "heard_ms_ago": 1500, "rtt_us": 230,
-            "weight": 100, "in_ring": status == "alive", "load": load, "health": null, "versions": {}})
-    };
-    let peers = json!({"node": "lon-1", "id": "12D3",
-        "peers": [peer("lon-1", true, "alive", load), peer("paris-1", false, "suspect", json!(null))]});
-    let expected = "\
-NODE     REGION/POP  STATUS   RING  ADDRESS         HEARD     RTT   CPU  REQ/S   SENT/S  ID    LOSS  IN/S  OUT/S
-lon-1 *  eu/lon      alive    yes   127.0.0.1:7000      -  0.2 ms  12 %     40  2.0 KiB  12D3     -     -      -
-paris-1  eu/lon      suspect  -     127.0.0.1:7000  1.5 s  0.2 ms     -      -        -  12D3     -     -      -
-";
-    assert_eq!(show::read(&peers, show::peers), expected);
-
-    let nodes = json!([{"node": "lon-1", "id": "12D3", "weight": 100, "share_permille": 333},
-        {"node": "lon-2", "id": "12D4", "weight": 200, "share_permille": 667}]);
-    let ring = json!({"node": "lon-1", "pop": "lon", "nodes": nodes, "previous": true, "key": "00ff",
-        "owner": "lon-2", "replicas": ["lon-2", "lon-1"]});
-    let expected = "\
-the ring of lon, as lon-1 sees it; it changed recently, and previous owners are still asked
-NODE   WEIGHT   SHARE  ID
-lon-1     100  33.3 %  12D3
-lon-2     200  66.7 %  12D4
-00ff is owned by lon-2, then lon-1";
-    assert_eq!(show::read(&ring, show::ring), expected);
 }

@@ -10,7 +10,7 @@
 //! | 4 catch up | `catch_up`, `converge` | A node pulls the entries that it missed, and merges a catalog that differs. |
 //! | 5 acknowledge | `acknowledge`, `ack_log` | The leader records which nodes have applied the entry. |
 //! | 6 lease | `lease` | A node that cannot confirm every region's head stops trusting its cache. |
-//! | 7 respond | `receipt`, `timeouts`, `recent_purges` | The caller gets a receipt once the purge is committed, applied or fenced. |
+//! | 7 respond | `receipt`, `recent_purges` | The caller gets a receipt once the purge is committed, applied or fenced. |
 //!
 //! A node that starts makes sure that step 5 waits for it: see `enter`.
 //!
@@ -41,7 +41,6 @@ mod replicate;
 mod replication;
 #[cfg(test)]
 pub(crate) mod tests;
-mod timeouts;
 mod types;
 
 use std::{
@@ -51,6 +50,10 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+pub use starling_api::{
+    purge::{Applied, ForwardState, Forwarded, PurgeReceipt, Wait},
+    timeouts::Timeouts,
+};
 use starling_base::{
     clock::Clock,
     records::{self, CommitError},
@@ -71,8 +74,7 @@ pub use self::{
     lease::Leases,
     replicate::Replicator,
     replication::{Replication, Seams},
-    timeouts::Timeouts,
-    types::{Applied, ForwardState, Forwarded, PurgeReceipt, PurgeRequest, Wait},
+    types::PurgeRequest,
 };
 use self::{
     admission::Admission,

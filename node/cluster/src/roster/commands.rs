@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::regions::{RegionReport, RegionState};
 use starling_base::records::CommitError;
 use starling_proto::{
     NodeId,
@@ -25,32 +24,6 @@ pub enum CommandError {
     Unfinished(String),
     #[error("{0}; if no region has a quorum, run `starling regions recover` first")]
     Commit(#[from] CommitError),
-}
-
-/// A region as one node sees it.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Region")]
-pub struct RegionReport {
-    pub region: String,
-    pub state: RegionState,
-    /// The number of nodes that the mesh expects there.
-    pub nodes: usize,
-    pub alive: usize,
-    /// The names of its voters.
-    pub voters: Vec<String>,
-    /// The position of its log on this node, as `epoch/index`.
-    pub applied: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum RegionState {
-    /// This node has a lease on the region's log.
-    Available,
-    /// It has none, and is thus unfenced.
-    Unavailable,
-    /// The region has no nodes any more. Its purges stay in effect.
-    Retired,
 }
 
 impl RosterManager {

@@ -22,6 +22,7 @@ mod shields;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+pub use starling_api::regions::{Order, RegionReport, RegionState};
 use starling_base::{clock::next_tick, records::Records};
 use starling_proto::{
     NodeId,
@@ -30,11 +31,7 @@ use starling_proto::{
 };
 use tokio::{sync::watch, time::Instant};
 
-pub use self::{
-    commands::{CommandError, RegionReport, RegionState},
-    order::Order,
-    released::Problem,
-};
+pub use self::{commands::CommandError, released::Problem};
 use crate::{
     gossip::Gossip,
     purges::{Purges, Replication},

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::regions::Order;
 use starling_base::simulation::{InjectedBug, RareBranch, has_bug, reach};
 use starling_proto::{
     purge::{Change, EntryId, Region, kinds::ORDER},
@@ -23,17 +22,6 @@ const TRIALS: usize = 2;
 const LEVEL_MIN: u8 = 3;
 /// A slow region is tried this often.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
-
-/// Which region orders the changes of services and other records.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Order {
-    /// The region to which this node sends changes now. It is null while the node has no lease.
-    pub region: Option<String>,
-    /// The operator's choice. Without one, the first region by name orders.
-    pub chosen: Option<String>,
-    /// The regions that commit too slowly. They order only if no other can.
-    pub slow: Vec<String>,
-}
 
 impl RosterManager {
     #[doc(hidden)]

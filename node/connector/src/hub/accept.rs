@@ -7,6 +7,9 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
+use starling_agent::wire::{
+    self, Census, DialError, Greeting, Hello, SHORT_BYTES_MAX, SILENCE_MAX, Tls, Welcome,
+};
 use starling_base::tasks::Tasks;
 use starling_proto::NodeId;
 use tokio::net::TcpStream;
@@ -17,7 +20,6 @@ use super::{
     connector::Connector,
     session::{End, Session},
 };
-use crate::wire::{self, Census, DialError, Greeting, Hello, SHORT_BYTES_MAX, SILENCE_MAX, Tls, Welcome};
 
 const UNKNOWN: &str = "the node does not know this token: it is revoked, or belongs to another mesh";
 

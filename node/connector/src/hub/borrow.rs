@@ -3,18 +3,18 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
+use starling_agent::{
+    bridge::bridge,
+    wire::{self, Availability, Dial, DialError, Hello, LONG_BYTES_MAX, Lent, Tls},
+};
 use starling_base::tasks::Tasks;
 use starling_origin::connector::{ConnectionGroup, Opened, Wanted};
+use starling_portable::dial::attempts::first_success;
 use starling_proto::NodeId;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Hub, TRIES_MAX, carried::Carried, connector::Connector, loans};
-use crate::{
-    attempts::{OPEN_HEAD_START, first_success},
-    bridge::bridge,
-    wire::{self, Availability, Dial, DialError, Hello, LONG_BYTES_MAX, Lent, Tls},
-};
+use super::{Hub, OPEN_HEAD_START, TRIES_MAX, carried::Carried, connector::Connector, loans};
 
 /// The nodes that are asked after a refusal, because their agents may lead to another server.
 const ALTERNATIVES_MAX: usize = 3;

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use starling_agent::wire::{SILENCE_MAX, Tls};
 use starling_origin::connector::Carrier;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -14,8 +15,6 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-
-use crate::wire::{SILENCE_MAX, Tls};
 
 pub(super) struct Carried {
     tls: Tls,

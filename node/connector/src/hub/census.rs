@@ -6,6 +6,9 @@ use std::{collections::BTreeSet, future::pending, io, sync::Arc, time::Duration}
 
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use rand::seq::IndexedRandom;
+use starling_agent::wire::{
+    self, Availability, Census, DIAL_TIMEOUT, Follow, Hello, LONG_BYTES_MAX, SHORT_BYTES_MAX, Tls,
+};
 use starling_base::channels::seen;
 use starling_proto::NodeId;
 use tokio::{
@@ -15,9 +18,6 @@ use tokio::{
 };
 
 use super::{Hub, connector::Connector};
-use crate::wire::{
-    self, Availability, Census, DIAL_TIMEOUT, Follow, Hello, LONG_BYTES_MAX, SHORT_BYTES_MAX, Tls,
-};
 
 const CENSUS_EVERY: Duration = Duration::from_secs(3);
 /// The peers that a census draws for connectors that have been away for long.

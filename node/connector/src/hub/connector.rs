@@ -4,8 +4,10 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use starling_agent::wire::{self, Availability, DialError, Instance};
 use starling_base::problem::Problem;
 use starling_origin::connector::{Opened, Wanted};
+use starling_portable::dial::attempts::first_success;
 use starling_proto::NodeId;
 use tokio::{
     sync::Notify,
@@ -14,15 +16,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    OPEN_HEAD_START,
     census::LastSearch,
     loans::Loans,
     session::{End, Session},
 };
-use crate::{
-    Registration,
-    attempts::{OPEN_HEAD_START, first_success},
-    wire::{self, Availability, DialError, Instance},
-};
+use crate::Registration;
 
 /// The agents that may run with one token.
 const SESSIONS_MAX: usize = 16;

@@ -6,14 +6,13 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+use starling_agent::wire::{NODES_MAX, Node};
 use starling_proto::{
     AddressClass, NodeId,
     members::View,
     purge::Catalog,
     roster::{Public, Roster},
 };
-
-use crate::wire::{NODES_MAX, Node};
 
 const ADDRESSES_MAX: usize = 4;
 

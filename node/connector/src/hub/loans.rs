@@ -11,11 +11,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use starling_agent::wire::{self, Recall, Returned, SHORT_BYTES_MAX, Tls};
 use starling_origin::connector::ConnectionGroup;
 use tokio::io::AsyncReadExt;
 use tokio_util::sync::CancellationToken;
-
-use crate::wire::{self, Recall, Returned, SHORT_BYTES_MAX, Tls};
 
 /// The loans of one connector, by their ids.
 #[derive(Default)]

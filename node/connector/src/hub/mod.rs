@@ -27,6 +27,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
+use starling_agent::wire::{Availability, DialError, PROTOCOL};
 use starling_base::{
     identity::Identity,
     metrics::{By, Collector, Scrape, expose},
@@ -49,10 +50,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::connector::{Presence, Report};
 use self::{connector::Connector, directory::Directory, peers::Peers};
-use crate::{
-    Registration,
-    wire::{Availability, DialError, PROTOCOL},
-};
+use crate::Registration;
+
+/// The head start of an agent or a node that is asked to connect to the origin.
+const OPEN_HEAD_START: Duration = Duration::from_secs(1);
 
 const DIRECTORY_EVERY: Duration = Duration::from_secs(1);
 /// Agents need this long to find a node that has restarted, so its first dials wait for them.
@@ -102,7 +103,7 @@ struct Inner {
 
 impl Hub {
     pub fn start(parts: Parts) -> Self {
-        let (client, server) = starling_link::mutual_tls(&parts.identity.keypair, PROTOCOL)
+        let (client, server) = starling_portable::peer_tls::mutual_tls(&parts.identity.keypair, PROTOCOL)
             .expect("a node's key can sign a certificate");
         let hub = Self(Arc::new(Inner {
             parts,

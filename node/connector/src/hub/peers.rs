@@ -7,14 +7,12 @@ use std::{
     time::Duration,
 };
 
+use starling_agent::wire::{self, DIAL_TIMEOUT, Hello, Tls};
+use starling_portable::dial::attempts::{ADDRESS_HEAD_START, first_success};
 use starling_proto::{NodeId, roster::REVOKED};
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 
 use super::Hub;
-use crate::{
-    attempts::{ADDRESS_HEAD_START, first_success},
-    wire::{self, DIAL_TIMEOUT, Hello, Tls},
-};
 
 /// The header of the PROXY protocol for a connection that the sender makes for itself.
 const PROXY_HEADER: &[u8] = b"PROXY UNKNOWN\r\n";

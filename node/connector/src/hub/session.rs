@@ -4,6 +4,9 @@ use std::{collections::VecDeque, future::pending, io, net::IpAddr, sync::Arc};
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use starling_agent::wire::{
+    self, Connect, DialError, Instance, PING_EVERY, Round, SHORT_BYTES_MAX, SILENCE_MAX, Signal, Tls,
+};
 use starling_origin::connector::{ConnectionGroup, Opened};
 use tokio::{
     io::{AsyncReadExt, ReadHalf, WriteHalf, split},
@@ -13,9 +16,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{carried::Carried, connector::Connector, directory::Directory, stock::Stock};
-use crate::wire::{
-    self, Connect, DialError, Instance, PING_EVERY, Round, SHORT_BYTES_MAX, SILENCE_MAX, Signal, Tls,
-};
 
 /// The nodes share this many spares of an idle agent, each within the two limits.
 const SPARES_IN_ALL: usize = 128;

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use libp2p_identity::Keypair;
 use rustls::server::Acceptor;
 use serde_json::{Value, json};
+use starling_agent::wire::{self, LONG_BYTES_MAX};
 use starling_proto::{
     NodeId,
     members::{Addresses, Member, Profile, Status},
@@ -16,7 +17,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 
 use super::*;
-use crate::wire::{self, LONG_BYTES_MAX};
 
 fn identity(region: &str) -> Identity {
     let keypair = Keypair::generate_ed25519();
@@ -63,7 +63,7 @@ async fn reply_to(hello: &Value, from: &Identity, hub: &Hub) -> Value {
         hub.accept(LazyConfigAcceptor::new(Acceptor::default(), socket).await.unwrap(), from).await.unwrap();
     };
     let ask = async {
-        let (client, _) = starling_link::mutual_tls(&from.keypair, PROTOCOL).unwrap();
+        let (client, _) = starling_portable::peer_tls::mutual_tls(&from.keypair, PROTOCOL).unwrap();
         let socket = TcpStream::connect(address).await.unwrap();
         let (mut tls, _) =
             wire::secure(&Arc::new(client).into(), socket, &address.to_string()).await.unwrap();

@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::places::without_indices;
-use crate::{ClientCounts, Event, Observed, history::client_of, policy};
+use crate::{ClientCounts, Event, Observed, event::is_accepted, history::client_of, policy};
 
 /// The Core Rule Set recognises scanners with these rules.
 const SCANNER_RULES: Range<u32> = 913_000..914_000;
@@ -69,7 +69,7 @@ impl<'a> Clients<'a> {
             Some("scanners try this method")
         } else if event.blocked && !is_only_policy {
             Some("blocked, so the origin's response is unknown")
-        } else if !event.blocked && !event.is_accepted() {
+        } else if !event.blocked && !is_accepted(event) {
             Some("the origin did not accept the request")
         } else if !event.has_session {
             Some("no cookie, credentials or page of the site is behind the request")

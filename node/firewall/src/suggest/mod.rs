@@ -21,15 +21,14 @@ use std::{
     ptr,
 };
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+pub use starling_api::waf::{Refused, Suggestion, Suggestions};
 
-pub use self::refused::{Refused, refused};
+pub use self::refused::refused;
 use self::{
     clients::{Clients, WRITES_MIN, client, is_write, only_author},
     places::{Found, Places},
 };
-use crate::{Event, Exclusion, Exemptions, Observed, policy};
+use crate::{Event, Exclusion, Exemptions, Observed, exclusion::Effect, policy};
 
 /// A place needs so many ordinary clients, unless the operator says otherwise.
 const CLIENTS_MIN: usize = 3;
@@ -38,48 +37,6 @@ const KINDS_MIN: usize = 3;
 /// The rules of the Core Rule Set have this tag.
 const ALL_RULES: &str = "OWASP_CRS";
 const REFUSED_MAX: usize = 100;
-
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Suggestions {
-    /// The one that concerns the most requests comes first.
-    pub suggestions: Vec<Suggestion>,
-    /// Further suggestions, whose exclusions have a `method` or a `content_type`.
-    // Clients of earlier releases refuse a list that has such an exclusion.
-    #[serde(default)]
-    pub conditional: Vec<Suggestion>,
-    /// The recorded requests that reach the threshold with the present exclusions.
-    pub requests: usize,
-    /// How many of them all suggestions together free.
-    pub freed: usize,
-    /// How many of the others there are, by the reason why they do not look like ordinary use.
-    pub left: BTreeMap<String, usize>,
-    /// Those of the others that the origin accepted, in up to 100 groups. Ordinary use comes first.
-    #[serde(default)]
-    pub refused: Vec<Refused>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "WafSuggestion")]
-pub struct Suggestion {
-    pub service: String,
-    pub exclusion: Exclusion,
-    /// The ordinary clients with these matches.
-    pub clients: usize,
-    /// The address of the one client on which the suggestion rests: the site's only author, or an authenticated client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub author: Option<IpAddr>,
-    /// The recorded requests with these matches.
-    pub requests: usize,
-    /// How many of them fall below the threshold with this exclusion alone.
-    pub frees: usize,
-    /// The message of each rule.
-    pub messages: Vec<String>,
-    /// A matching text, unless all may be secret.
-    pub example: Option<String>,
-    /// The content types that it allows, as far as they were seen.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub content_types: Vec<String>,
-}
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Criteria {
@@ -99,7 +56,7 @@ pub fn suggest(observed: &Observed, present: impl Fn(&str) -> Exemptions, criter
 
     let mut result = Suggestions::default();
     for (service, events) in services {
-        result.add_service(events, &clients, &present(service), criteria);
+        add_service(&mut result, events, &clients, &present(service), criteria);
     }
     result.suggestions.sort_by_key(|one| Reverse(one.requests));
     result.conditional.sort_by_key(|one| Reverse(one.requests));
@@ -108,68 +65,62 @@ pub fn suggest(observed: &Observed, present: impl Fn(&str) -> Exemptions, criter
     result
 }
 
-impl Suggestions {
-    pub fn all(&self) -> impl Iterator<Item = &Suggestion> {
-        self.conditional.iter().chain(&self.suggestions)
+fn add_service(
+    all: &mut Suggestions,
+    mut events: Vec<&Event>,
+    clients: &Clients<'_>,
+    present: &Exemptions,
+    criteria: Criteria,
+) {
+    let is_ordinary = |event: &&Event| clients.objection(event).is_none();
+    let author = only_author(events.iter().copied().filter(is_ordinary));
+    events.retain(|event| !present.frees(event));
+    let mut open = Vec::new();
+    for event in events.iter().copied().filter(is_ordinary) {
+        let found = |matched| Found::new(event, matched);
+        open.extend(present.remaining(event).into_iter().filter_map(found));
+    }
+    let (places, of_bodies) = choose_places(open, clients, author, criteria.clients_min);
+
+    let mut advice = HashMap::new();
+    let mut advise = |group: &[Found<'_>], text: String| {
+        advice.extend(group.iter().map(|found| (ptr::from_ref(found.event), text.clone())));
+    };
+    for (place, group) in &of_bodies {
+        advise(group, advise_on_bodies(place, group));
+    }
+    let mut proposed = Vec::new();
+    for (place, group) in places {
+        if place.is_conditional() && criteria.has_earlier_nodes {
+            advise(&group, advise_on_upgrade(&place));
+            continue;
+        }
+        let mut suggestion = suggestion_of(place, &group, &events, present);
+        if suggestion.clients == 1 && criteria.clients_min.is_none() {
+            suggestion.author = Some(client(group[0].event).1);
+        }
+        proposed.push(suggestion);
     }
 
-    fn add_service(
-        &mut self,
-        mut events: Vec<&Event>,
-        clients: &Clients<'_>,
-        present: &Exemptions,
-        criteria: Criteria,
-    ) {
-        let is_ordinary = |event: &&Event| clients.objection(event).is_none();
-        let author = only_author(events.iter().copied().filter(is_ordinary));
-        events.retain(|event| !present.frees(event));
-        let mut open = Vec::new();
-        for event in events.iter().copied().filter(is_ordinary) {
-            let found = |matched| Found::new(event, matched);
-            open.extend(present.remaining(event).into_iter().filter_map(found));
+    let applied = present.with(proposed.iter().map(|one| &one.exclusion));
+    all.requests += events.len();
+    for event in &events {
+        if applied.frees(event) {
+            all.freed += 1;
+            continue;
         }
-        let (places, of_bodies) = choose_places(open, clients, author, criteria.clients_min);
-
-        let mut advice = HashMap::new();
-        let mut advise = |group: &[Found<'_>], text: String| {
-            advice.extend(group.iter().map(|found| (ptr::from_ref(found.event), text.clone())));
+        let advice = advice.get(&ptr::from_ref(*event)).map(String::as_str);
+        let otherwise = if applied.remaining(event).iter().all(|found| found.exclusion.is_some()) {
+            "too few ordinary clients have such a match; `--clients 1` needs only one"
+        } else {
+            "the body is malformed, or the path or name is too unusual for an exclusion"
         };
-        for (place, group) in &of_bodies {
-            advise(group, advise_on_bodies(place, group));
-        }
-        let mut proposed = Vec::new();
-        for (place, group) in places {
-            if place.is_conditional() && criteria.has_earlier_nodes {
-                advise(&group, advise_on_upgrade(&place));
-                continue;
-            }
-            let mut suggestion = Suggestion::new(place, &group, &events, present);
-            if suggestion.clients == 1 && criteria.clients_min.is_none() {
-                suggestion.author = Some(client(group[0].event).1);
-            }
-            proposed.push(suggestion);
-        }
-
-        let applied = present.with(proposed.iter().map(|one| &one.exclusion));
-        self.requests += events.len();
-        for event in &events {
-            if applied.frees(event) {
-                self.freed += 1;
-                continue;
-            }
-            let advice = advice.get(&ptr::from_ref(*event)).map(String::as_str);
-            let otherwise = if applied.remaining(event).iter().all(|found| found.exclusion.is_some()) {
-                "too few ordinary clients have such a match; `--clients 1` needs only one"
-            } else {
-                "the body is malformed, or the path or name is too unusual for an exclusion"
-            };
-            let reason = clients.objection(event).or(advice).unwrap_or(otherwise);
-            *self.left.entry(reason.to_owned()).or_default() += 1;
-        }
-        self.refused.extend(refused::of_events(events.into_iter(), clients, &applied));
-        self.conditional.extend(proposed.extract_if(.., |one| one.exclusion.is_conditional()));
-        self.suggestions.extend(proposed);
+        let reason = clients.objection(event).or(advice).unwrap_or(otherwise);
+        *all.left.entry(reason.to_owned()).or_default() += 1;
     }
+    all.refused.extend(refused::of_events(events.into_iter(), clients, &applied));
+    all.conditional.extend(proposed.extract_if(.., |one| one.exclusion.is_conditional()));
+    all.suggestions.extend(proposed);
 }
 
 /// Returns the places to propose, and those that have enough clients but would admit any body.
@@ -213,32 +164,33 @@ fn is_proven_protocol(group: &[Found<'_>], clients: &Clients<'_>) -> bool {
         && group.iter().any(|found| matches!(found.event.status, Some(201..300)))
 }
 
-impl Suggestion {
-    fn new(place: Exclusion, group: &[Found<'_>], events: &[&Event], present: &Exemptions) -> Self {
-        let rules = BTreeMap::from_iter(
-            group.iter().map(|found| (found.matched.rule, found.matched.message.clone())),
-        );
-        let mut exclusion = Exclusion { rules: rules.keys().copied().collect(), ..place };
-        if is_free_text(&exclusion, group) && present.rules_with_tag(ALL_RULES).next().is_some() {
-            exclusion.tags.push(ALL_RULES.to_owned());
-        }
+fn suggestion_of(
+    place: Exclusion,
+    group: &[Found<'_>],
+    events: &[&Event],
+    present: &Exemptions,
+) -> Suggestion {
+    let rules =
+        BTreeMap::from_iter(group.iter().map(|found| (found.matched.rule, found.matched.message.clone())));
+    let mut exclusion = Exclusion { rules: rules.keys().copied().collect(), ..place };
+    if is_free_text(&exclusion, group) && present.rules_with_tag(ALL_RULES).next().is_some() {
+        exclusion.tags.push(ALL_RULES.to_owned());
+    }
 
-        let is_concerned =
-            |event: &&&Event| event.matches.iter().any(|found| exclusion.prevents(event, found));
-        let concerned: Vec<_> = events.iter().filter(is_concerned).collect();
-        let applied = present.with([&exclusion]);
-        let types = places::content_types(group).into_iter().filter(|_| group[0].is_of_type());
-        Self {
-            service: group[0].event.service.clone(),
-            clients: places::clients(group),
-            author: None,
-            requests: concerned.len(),
-            frees: concerned.iter().filter(|event| applied.frees(event)).count(),
-            messages: rules.into_values().collect(),
-            example: group.iter().find_map(|found| found.matched.value.clone()),
-            content_types: types.map(str::to_owned).collect(),
-            exclusion,
-        }
+    let is_concerned = |event: &&&Event| event.matches.iter().any(|found| exclusion.prevents(event, found));
+    let concerned: Vec<_> = events.iter().filter(is_concerned).collect();
+    let applied = present.with([&exclusion]);
+    let types = places::content_types(group).into_iter().filter(|_| group[0].is_of_type());
+    Suggestion {
+        service: group[0].event.service.clone(),
+        clients: places::clients(group),
+        author: None,
+        requests: concerned.len(),
+        frees: concerned.iter().filter(|event| applied.frees(event)).count(),
+        messages: rules.into_values().collect(),
+        example: group.iter().find_map(|found| found.matched.value.clone()),
+        content_types: types.map(str::to_owned).collect(),
+        exclusion,
     }
 }
 

@@ -12,6 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_api::waf::exclusion::is_word;
+
 use super::{
     clients::client,
     paths::{self, SEGMENTS_MAX},
@@ -161,7 +163,7 @@ impl<'a> Found<'a> {
         let content_type = self.opaque_type().filter(|_| !has_part);
         let is_read = matches!(&**method, "GET" | "HEAD" | "OPTIONS");
         let is_whole_form = method == "POST" && !has_part && content_type.is_none();
-        if is_read || is_whole_form || !policy::is_word(method) {
+        if is_read || is_whole_form || !is_word(method) {
             return Some(Exclusion { path: self.path(1), ..everywhere });
         }
         Some(Exclusion { method: Some(method.clone()), content_type, ..everywhere })
@@ -173,7 +175,7 @@ impl<'a> Found<'a> {
         let of_rule = Exclusion { rules: vec![matched.rule], ..Exclusion::default() };
         if matched.rule == METHOD_RULE {
             let method = Some(event.method.clone());
-            return policy::is_word(&event.method).then_some(Exclusion { method, ..of_rule });
+            return is_word(&event.method).then_some(Exclusion { method, ..of_rule });
         }
         if self.is_of_type() {
             return Some(Exclusion { content_type: event.content_type.clone(), ..of_rule });

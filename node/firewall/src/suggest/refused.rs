@@ -3,38 +3,16 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    fmt,
 };
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::waf::Refused;
 
 use super::{
     clients::{Clients, client},
     paths,
     places::without_indices,
 };
-use crate::{Event, Exemptions, Observed};
-
-/// A line names so many rules, and as many parts.
-const NAMES_SHOWN: usize = 4;
-
-/// Similar requests that the origin has accepted, and that a blocking service refuses.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "WafRefused")]
-pub struct Refused {
-    pub service: String,
-    pub method: String,
-    /// A final `*` stands for a user or an id, and for all that follows.
-    pub path: String,
-    pub rules: BTreeSet<u32>,
-    /// What the rules matched, such as `ARGS:comment`.
-    pub variables: BTreeSet<String>,
-    pub requests: usize,
-    pub clients: usize,
-    /// Why they do not look like ordinary use, if they do not.
-    pub objection: Option<String>,
-}
+use crate::{Event, Exemptions, Observed, event::is_accepted};
 
 /// Judges the requests of one service. Ordinary use comes first, and then the most frequent.
 pub fn refused(observed: &Observed, exemptions: &Exemptions) -> Vec<Refused> {
@@ -47,7 +25,7 @@ pub(super) fn of_events<'a>(
     exemptions: &Exemptions,
 ) -> Vec<Refused> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for event in events.filter(|event| event.is_accepted() && !exemptions.frees(event)) {
+    for event in events.filter(|event| is_accepted(event) && !exemptions.frees(event)) {
         let path = paths::shortened(&event.path, paths::fixed_segments(event));
         groups.entry((&event.method, path, clients.objection(event))).or_default().push(event);
     }
@@ -72,26 +50,4 @@ pub(super) fn of_events<'a>(
 
 pub(super) fn sort(all: &mut [Refused]) {
     all.sort_by_key(|one| (one.objection.is_some(), Reverse(one.requests)));
-}
-
-impl fmt::Display for Refused {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { method, path, requests, clients, .. } = self;
-        let plural = |count: &usize| if *count == 1 { "" } else { "s" };
-        // Backticks mark code and commands in messages, and the client chose this text.
-        let request = format!("{method} {path}").replace('`', "%60");
-        write!(
-            out,
-            "{request}: {requests} request{} of {clients} client{}",
-            plural(requests),
-            plural(clients)
-        )?;
-        write!(out, ", by {} in {}", first_few(&self.rules), first_few(&self.variables))?;
-        write!(out, " ({})", self.objection.as_deref().unwrap_or("this looks like ordinary use"))
-    }
-}
-
-fn first_few(names: &BTreeSet<impl ToString>) -> String {
-    let shown = Vec::from_iter(names.iter().take(NAMES_SHOWN).map(ToString::to_string)).join(", ");
-    if names.len() > NAMES_SHOWN { shown + " and others" } else { shown }
 }

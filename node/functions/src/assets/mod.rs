@@ -1,9 +1,6 @@
 //! The static files of a project, which the node serves as Cloudflare Workers does: before the script, or for its binding.
 
-mod ignored;
 mod memory;
-mod rules;
-mod settings;
 mod site;
 
 use std::{path::Path, sync::Arc};
@@ -15,6 +12,7 @@ use starling_edge::{
     function::Call,
     types::{ClientBody, Request, Response},
 };
+pub use starling_inputs::site::{IgnoredFiles, settings::AssetSettings};
 use starling_proto::{
     Authority, FieldList,
     cache::{
@@ -23,12 +21,12 @@ use starling_proto::{
     },
 };
 
-pub use self::{ignored::IgnoredFiles, memory::Memory, settings::AssetSettings, site::Site};
+pub use self::{memory::Memory, site::Site};
 use self::{
     memory::{KEPT_BYTES_MAX, body_stream},
     site::{Found, decode, encode},
 };
-use crate::program::ProgramParts;
+use crate::{program::ProgramParts, record::StoredOptions};
 
 const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 

@@ -3,9 +3,8 @@
 use http::StatusCode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use starling_bucket::{BlockId, Bucket, BucketError, File, Package};
-
-use super::{
-    rules::Rules,
+use starling_inputs::site::{
+    assets::Rules,
     settings::{AssetSettings, HtmlHandling, NotFoundHandling},
 };
 

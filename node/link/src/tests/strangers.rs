@@ -99,7 +99,7 @@ async fn over_tcp_a_stranger_without_a_nodes_certificate_gets_no_connection() {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("TLS 1.3")
             .dangerous()
-            .with_custom_certificate_verifier(crate::tls::any_node())
+            .with_custom_certificate_verifier(starling_portable::peer_tls::any_node())
     };
     let alpn = |mut config: rustls::ClientConfig| {
         config.alpn_protocols = vec![crate::tls::PROTOCOLS[0].to_vec()];

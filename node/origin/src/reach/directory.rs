@@ -13,6 +13,7 @@ use std::{
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::RwLock;
 use starling_base::metrics::{Collector, Scrape, counters};
+use starling_portable::dial::absence;
 use tokio::{
     net::lookup_host,
     sync::{Notify, watch},
@@ -20,7 +21,6 @@ use tokio::{
 };
 
 use super::Server;
-use crate::absence;
 
 /// A lookup blocks one of the threads that also read the disk.
 const LOOKUPS_MAX: usize = 16;

@@ -11,12 +11,17 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable},
+    io::{
+        self,
+        ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable},
+    },
     net::{IpAddr, SocketAddr, UdpSocket},
     sync::Arc,
 };
 
+use futures_util::future::BoxFuture;
 use ipnet::IpNet;
+use starling_portable::dial::Gate;
 use starling_proto::AddressClass;
 
 use self::directory::real_address;
@@ -223,6 +228,18 @@ impl PartialEq for Reach {
 impl fmt::Debug for Reach {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.granted, out)
+    }
+}
+
+impl Gate for Reach {
+    fn admit<'a>(
+        &'a self,
+        host: &str,
+        port: u16,
+        found: &'a [SocketAddr],
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        let server = Server::new(host, port);
+        Box::pin(async move { self.admit(&server, found).await.map_err(io::Error::other) })
     }
 }
 

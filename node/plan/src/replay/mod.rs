@@ -14,6 +14,8 @@ use std::{
     io, thread,
 };
 
+use starling_api::plan::report::rounded;
+
 pub use self::log::{Log, LogReader};
 use self::{
     evidence::Evidence,
@@ -26,7 +28,6 @@ use crate::{
     Unit::{Bytes, Count, Percent, Seconds},
     calculator::Values,
     hit_ratio,
-    report::rounded,
 };
 
 /// A smaller gain is within the noise of eviction.

@@ -6,13 +6,13 @@
 
 use std::{borrow::Cow, iter::once, sync::Arc};
 
+use starling_inputs::redirects::entry::{Line, Options, Source, is_below};
 use starling_proto::cache::{
     key::{encode, split_query},
     path::resolved,
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::entry::{Line, Options, Source, is_below};
 use crate::facts::Facts;
 
 /// One in so many requests without a redirect passes the filter.

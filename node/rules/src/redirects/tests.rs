@@ -2,12 +2,13 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use starling_base::handler::{Request, Scheme};
+use starling_inputs::redirects::entry::Line;
 use starling_proto::cache::{
     key::split_query,
     path::{self, Reading},
 };
 
-use super::{entry::Line, *};
+use super::*;
 use crate::facts::{Environment, Facts};
 
 /// Gives `judge` a request for the URL, at a node that has these redirects in the list `moved`.

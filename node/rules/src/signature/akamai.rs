@@ -7,10 +7,11 @@ use aws_lc_rs::{
 };
 use md5::{Digest, Md5};
 use percent_encoding::percent_decode_str;
+use starling_inputs::list::range_of;
 use starling_proto::cache::key::split_query;
 
 use super::{Grant, Invalid, Signed, SigningKey};
-use crate::list::{Networks, range_of};
+use crate::list::Networks;
 
 pub(super) fn sign(grant: &Grant<'_>, key: &SigningKey) -> String {
     let acl = grant.prefix.map(|prefix| format!("~acl={prefix}*"));

@@ -7,10 +7,11 @@ use aws_lc_rs::signature::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
+use starling_inputs::list::range_of;
 use starling_proto::cache::key::split_query;
 
 use super::{Invalid, Signed, SigningKey, glob};
-use crate::list::{Networks, range_of};
+use crate::list::Networks;
 
 pub(super) const PARAMETERS: [&str; 5] = ["Expires", "Policy", "Signature", "Key-Pair-Id", "Hash-Algorithm"];
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::rules::{Comparison, Explanation, RuleReport, RuleTrace};
 use starling_proto::UnixMs;
 use starling_rules::{
     challenge::Shown,
@@ -21,56 +20,6 @@ use crate::{
     Action, Caller, Context, Routed, RoutedRequest, Services, content::recipe, route, types::Request,
 };
 
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Explanation {
-    pub service: String,
-    /// The rules in the order in which they run.
-    pub rules: Vec<RuleTrace>,
-    /// What the request must pass first.
-    pub checks: Vec<String>,
-    /// The status, if the node answers by itself.
-    pub status: Option<u16>,
-    /// The rule or the reason that answers, or else the first with `log_only` that matches.
-    pub rule: Option<String>,
-    pub location: Option<String>,
-    /// The target that the origin is asked for.
-    pub target: String,
-    /// `function NAME` if a function takes the request, and `bucket` before origins that a bucket precedes.
-    pub origins: Vec<String>,
-    pub bypass: bool,
-    /// The lifetime that a rule gives a 200.
-    pub ttl_ms: Option<u64>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RuleTrace {
-    pub name: String,
-    pub when: String,
-    pub actions: Vec<String>,
-    /// `matches`, `matches-another-reading`, `matches-another-name`, `no-match`, `skipped` or `awaits-response`.
-    pub result: String,
-    pub comparisons: Vec<Comparison>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Comparison {
-    pub text: String,
-    /// The value that was compared.
-    pub found: String,
-    pub holds: bool,
-}
-
-/// A rule, and how often it has matched since its service was last changed or its node started.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RuleReport {
-    /// `*` stands for all services.
-    pub service: String,
-    pub name: String,
-    pub when: String,
-    pub actions: Vec<String>,
-    pub matches: u64,
-}
-
 /// Replays requests against services, with limits that follow the requests' own times.
 pub struct Simulator {
     services: Services,
@@ -78,30 +27,29 @@ pub struct Simulator {
     windows: Table<Window>,
 }
 
-impl RuleTrace {
-    pub(super) fn note_name(&mut self, compiled: &Compiled, facts: &Facts<'_>) {
-        *self = Self { result: "matches-another-name".to_owned(), ..Self::new(compiled, facts, USUAL, true) };
-    }
+pub(super) fn note_name(trace: &mut RuleTrace, compiled: &Compiled, facts: &Facts<'_>) {
+    *trace =
+        RuleTrace { result: "matches-another-name".to_owned(), ..trace_of(compiled, facts, USUAL, true) };
+}
 
-    pub(super) fn new(compiled: &Compiled, facts: &Facts<'_>, matched: Mask, is_reached: bool) -> Self {
-        let result = match matched {
-            _ if compiled.is_of_response && matched != 0 => "awaits-response",
-            _ if !is_reached => "skipped",
-            0 => "no-match",
-            _ if matched & USUAL == 0 => "matches-another-reading",
-            _ => "matches",
-        };
-        let findings =
-            compiled.when.explain(facts).into_iter().filter(|_| is_reached && !compiled.is_of_response);
-        Self {
-            name: compiled.rule.name().to_owned(),
-            when: compiled.when.text().to_owned(),
-            actions: actions(&compiled.rule),
-            result: result.to_owned(),
-            comparisons: findings
-                .map(|one| Comparison { text: one.comparison, found: one.found, holds: one.holds })
-                .collect(),
-        }
+pub(super) fn trace_of(compiled: &Compiled, facts: &Facts<'_>, matched: Mask, is_reached: bool) -> RuleTrace {
+    let result = match matched {
+        _ if compiled.is_of_response && matched != 0 => "awaits-response",
+        _ if !is_reached => "skipped",
+        0 => "no-match",
+        _ if matched & USUAL == 0 => "matches-another-reading",
+        _ => "matches",
+    };
+    let findings =
+        compiled.when.explain(facts).into_iter().filter(|_| is_reached && !compiled.is_of_response);
+    RuleTrace {
+        name: compiled.rule.name().to_owned(),
+        when: compiled.when.text().to_owned(),
+        actions: actions(&compiled.rule),
+        result: result.to_owned(),
+        comparisons: findings
+            .map(|one| Comparison { text: one.comparison, found: one.found, holds: one.holds })
+            .collect(),
     }
 }
 

@@ -44,6 +44,7 @@ mod wide_ttl;
 
 use std::{collections::HashMap, sync::Arc};
 
+pub use starling_api::rules::{ALL, Comparison, Explanation, RuleReport, RuleTrace};
 use starling_rules::{challenge::Passes, claims, facts::Environment, geo};
 
 pub use self::{
@@ -52,7 +53,7 @@ pub use self::{
     audience::{Dependence, has_directive, varies_by},
     compiled::Compiled,
     decide::{Check, Decision, Kind},
-    explain::{Comparison, Explanation, RuleReport, RuleTrace, Simulator, describe},
+    explain::{Simulator, describe},
     presets::{ALL_PRESETS, Preset},
     set::{RuleSet, Rules},
     settings::{Rule, Source},
@@ -63,9 +64,6 @@ use crate::{
     route::Trigger,
     types::Request,
 };
-
-/// The name of the service whose rules apply to all services.
-pub const ALL: &str = "*";
 
 /// What the rules of all services read.
 #[derive(Clone, Default)]

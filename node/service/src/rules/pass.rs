@@ -7,8 +7,9 @@ use smallvec::SmallVec;
 use starling_rules::{facts::Facts, index::Candidates};
 
 use super::{
-    Decision, RuleSet, RuleTrace, Source,
+    Decision, RuleSet, Source,
     compiled::Compiled,
+    explain::{note_name, trace_of},
     names::Name,
     readings::{ANY_PATH, Mask, Paths, Scene, USUAL},
 };
@@ -178,7 +179,7 @@ impl<'a> Pass<'a> {
             let is_open = self.decision.answer.is_none() && (role.guards || role.separates);
             if is_traced && let Some(trace) = &mut self.decision.trace {
                 let is_reached = is_open && reached & !at.skipped != 0;
-                trace.push(RuleTrace::new(compiled, &facts, rule.matched, is_reached));
+                trace.push(trace_of(compiled, &facts, rule.matched, is_reached));
             }
 
             if held == 0 {
@@ -349,7 +350,7 @@ impl<'a> Pass<'a> {
             if let Some(trace) =
                 self.decision.trace.as_mut().and_then(|trace| trace.get_mut(position as usize))
             {
-                trace.note_name(compiled, &Paths::of(&name.target).facts(request, &self.scene));
+                note_name(trace, compiled, &Paths::of(&name.target).facts(request, &self.scene));
             }
         }
         applies

@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::entry::{AuditEntry, AuditFilter, AuditKind};
+use starling_api::audit::{AuditEntry, AuditFilter, AuditKind};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 

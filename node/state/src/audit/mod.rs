@@ -3,14 +3,13 @@
 //! A node writes what was asked of it to files of its own, and sends copies to two other nodes. A query merges the files of all
 //! nodes. The regions' logs are not used, since every purge would then cost two entries.
 
-mod author;
-mod entry;
 mod files;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use http::StatusCode;
 use parking_lot::Mutex;
+pub use starling_api::audit::{AuditEntry, AuditFilter, AuditKind, Author, AuthorKind, USER_FIELD};
 use starling_base::{
     access_log::timestamp,
     clock::unix_now,
@@ -23,11 +22,6 @@ use starling_proto::purge::{Mode, Selector};
 use tokio::sync::Notify;
 
 use self::files::Files;
-
-pub use self::{
-    author::{Author, AuthorKind, USER_FIELD},
-    entry::{AuditEntry, AuditFilter, AuditKind},
-};
 
 /// Entries that wait for the disk, and for the peers.
 const QUEUE_MAX: usize = 8_192;

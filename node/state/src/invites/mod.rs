@@ -14,6 +14,7 @@ mod tests;
 mod token;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+pub use starling_api::invites::SHARE_KEY;
 use starling_base::{
     access_log::timestamp,
     records::{CommitError, Records},
@@ -33,9 +34,6 @@ const SIGNER: &str = kinds::SIGNER.name;
 
 /// Precedes the hash of an invite for pure caches. An earlier release thus refuses its token, instead of admitting a durable node.
 const CACHE_MARK: &str = "cache:";
-/// The remedy for a mesh with too few signers.
-pub const SHARE_KEY: &str =
-    "copy mesh/cluster.key into the data directory of another node, and restart that node";
 
 /// The most machines that a limited invite admits. An unlimited one remembers this many.
 pub const USES_MAX: usize = 100;

@@ -8,8 +8,8 @@
 use std::{cmp::Reverse, collections::HashMap, time::Duration};
 
 use futures_util::future::try_join_all;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+pub use starling_api::services::VersionAction;
 use starling_base::{
     clock::unix_ms,
     records::{CommitError, Records},
@@ -57,25 +57,6 @@ pub struct Cause {
     pub action: VersionAction,
     /// The version that a rollback returned to.
     pub restores: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum VersionAction {
-    /// The service was deleted.
-    Delete,
-    /// The service returned to each node's file.
-    Reset,
-    /// The service returned to an earlier version.
-    Rollback,
-    /// A staged change reached all nodes.
-    Promote,
-    /// This is version 0, the definition in the node's file.
-    File,
-    /// The service got a definition.
-    #[default]
-    #[serde(other)]
-    Set,
 }
 
 impl Cause {

@@ -8,13 +8,11 @@
 //! [`begin`] builds the initial services from the file and the stored catalog. [`Reconciler::run`] then follows the
 //! catalog, and a [`Setter`] proposes changes.
 
-pub mod definition;
 pub mod diff;
 mod editor;
 mod file;
 pub mod history;
 pub mod limits;
-pub mod outcomes;
 mod registry;
 pub mod staging;
 #[cfg(test)]
@@ -24,12 +22,14 @@ mod views;
 use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
+pub use starling_api::{outcomes, services::ServiceSource};
 use starling_base::{
     clock::Clock,
     records::{Commit, EditError, Follower, Records},
     tasks::{Tasks, spawn_blocking},
 };
 use starling_edge::{Edge, Service, ServiceSettings, Services, ServicesError};
+pub use starling_inputs::definition;
 use starling_origin::Pool;
 use starling_proto::{
     NodeId,
@@ -51,7 +51,7 @@ pub use self::{
     definition::FROM_FILE,
     editor::{Edit, Editor},
     file::FileServices,
-    views::{ServiceSource, ServiceView, ServiceViews, id_of},
+    views::{ServiceView, ServiceViews, id_of},
 };
 
 /// Validates a service's name and TOML. The error is a message for the operator.

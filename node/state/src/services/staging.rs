@@ -7,8 +7,8 @@
 //! A promotion sets the service with the *record's* time. It can be repeated, and it loses against every change that was made
 //! after the staging, whatever the order in which they arrive.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+pub use starling_api::services::StagedState;
 use starling_base::{
     metrics::{By, Collector, Scrape, expose},
     records::Records,
@@ -47,24 +47,6 @@ pub struct StagedRecord {
     pub reason: Option<String>,
     pub baseline: Outcomes,
     pub observed: Outcomes,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum StagedState {
-    /// The PoP serves the change.
-    #[default]
-    Running,
-    /// The PoP serves the change and its time is up, but too little speaks for it.
-    Waiting,
-    /// All nodes serve the change.
-    Promoted,
-    /// The PoP's errors rose, and it returned to the service's current version.
-    Undone,
-    /// A command returned the PoP to the current version.
-    Aborted,
-    /// The service was changed or deleted meanwhile.
-    Superseded,
 }
 
 /// The metrics of staged changes.
@@ -114,19 +96,6 @@ impl StagedRecord {
             this.reason = Some("the service was changed meanwhile".to_owned());
         }
         Some(this)
-    }
-}
-
-impl StagedState {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Waiting => "waiting",
-            Self::Promoted => "promoted",
-            Self::Undone => "undone",
-            Self::Aborted => "aborted",
-            Self::Superseded => "superseded",
-        }
     }
 }
 

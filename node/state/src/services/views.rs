@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::services::ServiceSource;
 use starling_bucket::BucketSettings;
 use starling_edge::ALL;
 use starling_proto::{CowMap, cache::key::KeyRules};
@@ -118,17 +117,6 @@ pub struct ServiceView {
     pub definition: Option<String>,
     /// Why the service, or its latest definition, is not served.
     pub problem: Option<String>,
-}
-
-/// The source of a service's current definition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ServiceSource {
-    /// The node's own configuration.
-    #[default]
-    File,
-    /// The mesh, at run time.
-    Mesh,
 }
 
 /// The service's id of 32 hexadecimal digits for vendor APIs. It is the same on all nodes.

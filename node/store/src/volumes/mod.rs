@@ -27,16 +27,17 @@ use std::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+pub use starling_api::status::DiskStatus;
 use starling_base::tasks::Tasks;
 use starling_proto::{Key, UnixMs, cache::timeline::Start};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::slot::VOLUME_DIRECTORY;
 pub(crate) use self::{
     ledger::Ledger,
     volume::{Files, Volume},
 };
-pub use self::{slot::VOLUME_DIRECTORY, status::DiskStatus};
 
 use self::{member::Member, outdated::ALL_BODIES, slot::Slot};
 use crate::{Body, CLOSE_TIMEOUT, CachedHead, DiskSettings, VolumeSettings, purges::Purges, tiers::Tiers};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use starling_api::{report, status::DiskStatus};
 use starling_base::{
     metrics::{By, Counter, Scrape, expose},
     problem::Problem,
@@ -19,25 +19,6 @@ use crate::stall::DiskHealth;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const MINUTE: Duration = Duration::from_secs(60);
-
-/// One disk of a node's cache.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
-#[non_exhaustive]
-pub struct DiskStatus {
-    pub path: String,
-    /// `ok`, `opening`, `closing`, `missing`, `failed`, `stalled` or `full`.
-    pub state: String,
-    pub cause: Option<String>,
-    /// An estimate.
-    pub objects: u64,
-    pub bytes: u64,
-    pub bytes_max: u64,
-    /// The body bytes written in the last 24 hours, or since the node's start.
-    pub written_bytes_day: u64,
-    /// The mean time of an operation in the last minute, if there was one.
-    pub read_latency_us: Option<u64>,
-    pub write_latency_us: Option<u64>,
-}
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum State {
@@ -112,7 +93,7 @@ impl Row {
         let totals = |volume: &Arc<Volume>| [volume.health.reads.totals(), volume.health.writes.totals()];
         let [reads, writes] = volume.as_ref().map(totals).unwrap_or_default();
         let mean = |[count, micros]: [u64; 2]| micros.checked_div(count);
-        let status = DiskStatus {
+        let status = report!(DiskStatus {
             path: path.display().to_string(),
             state: STATES[state as usize].to_owned(),
             cause,
@@ -124,7 +105,7 @@ impl Row {
             written_bytes_day: meters.day.growth([meters.written.get()])[0],
             read_latency_us: mean(meters.reads.growth(reads)),
             write_latency_us: mean(meters.writes.growth(writes)),
-        };
+        });
         Self { status, state, meters, operations: [("read", reads), ("write", writes)] }
     }
 

@@ -26,6 +26,7 @@ use std::{
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+pub use starling_api::alerts::TestDelivery;
 use starling_base::{
     clock::unix_ms,
     metrics::{Counter, Scrape, expose},
@@ -41,7 +42,7 @@ pub use self::{
     observation::{Observation, Observe, OriginId, OriginState, Traffic},
     recipients::{Site, Sites, Webhook},
     rules::Thresholds,
-    trial::{TestDelivery, TestRefusal},
+    trial::TestRefusal,
 };
 use super::{Endpoint, Peers, endpoint::Health, settings::EndpointKeys};
 

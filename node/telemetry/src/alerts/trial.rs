@@ -6,8 +6,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
+use starling_api::alerts::TestDelivery;
 use starling_base::clock::unix_ms;
 
 use super::{Alerts, History, history::NOTIFICATION_ALERTS_MAX};
@@ -15,14 +15,6 @@ use super::{Alerts, History, history::NOTIFICATION_ALERTS_MAX};
 /// An editor chooses the addresses, so a node sends only so many tests for a service in that time.
 const TESTS_MAX: usize = 10;
 const TESTS_WINDOW: Duration = Duration::from_secs(3_600);
-
-#[derive(Serialize, Deserialize, schemars::JsonSchema)]
-pub struct TestDelivery {
-    /// An address, or the server of a webhook.
-    pub recipient: String,
-    /// Why its server has not taken the test.
-    pub error: Option<String>,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum TestRefusal {

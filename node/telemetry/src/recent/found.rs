@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use starling_api::{report, requests::UrlFigures};
 use starling_base::access_log::Record;
 use starling_proto::cache::key::split_query;
 
@@ -36,25 +36,6 @@ pub struct Found {
     /// Lines of JSON, each after its Unix time in microseconds.
     lines: Vec<(u64, String)>,
     pub urls: Vec<UrlFigures>,
-}
-
-/// The kept requests for one URL.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct UrlFigures {
-    /// The host and the path, without the query.
-    pub url: String,
-    /// It is empty if no service has the host.
-    pub service: String,
-    pub requests: u64,
-    /// Responses with 5xx.
-    pub server_errors: u64,
-    /// Responses with 4xx.
-    pub client_errors: u64,
-    /// The mean time until the response head.
-    pub mean_ms: f64,
-    /// The longest time until the response head.
-    pub max_ms: f64,
 }
 
 pub(super) struct Tally<'a> {
@@ -106,7 +87,7 @@ impl<'a> Tally<'a> {
             // These lines repeat a client's request.
             Some(_) if record.hop.is_some() || ["after-response", "render"].contains(&record.reason) => {}
             Some(_) => {
-                self.urls.push(UrlFigures::of(record));
+                self.urls.push(figures_of(record));
                 if self.urls.len() >= URLS_MAX {
                     rank(&mut self.urls, self.search, URLS_MAX / 2);
                 }
@@ -145,29 +126,27 @@ impl<'a> Tally<'a> {
     }
 }
 
-impl UrlFigures {
-    fn of(record: &Record) -> Self {
-        let [host, target, service] = [&record.host, &record.path, &record.service]
-            .map(|text| String::from_utf8_lossy(text.as_bytes()));
-        let ms = record.first_byte.as_micros() as f64 / 1e3;
-        Self {
-            url: host.to_ascii_lowercase() + split_query(&target).0,
-            service: service.into_owned(),
-            requests: 1,
-            server_errors: (record.status >= 500).into(),
-            client_errors: (400..500).contains(&record.status).into(),
-            mean_ms: ms,
-            max_ms: ms,
-        }
-    }
+fn figures_of(record: &Record) -> UrlFigures {
+    let [host, target, service] =
+        [&record.host, &record.path, &record.service].map(|text| String::from_utf8_lossy(text.as_bytes()));
+    let ms = record.first_byte.as_micros() as f64 / 1e3;
+    report!(UrlFigures {
+        url: host.to_ascii_lowercase() + split_query(&target).0,
+        service: service.into_owned(),
+        requests: 1,
+        server_errors: (record.status >= 500).into(),
+        client_errors: (400..500).contains(&record.status).into(),
+        mean_ms: ms,
+        max_ms: ms,
+    })
+}
 
-    fn absorb(&mut self, other: &Self) {
-        self.requests += other.requests;
-        self.server_errors += other.server_errors;
-        self.client_errors += other.client_errors;
-        self.mean_ms += (other.mean_ms - self.mean_ms) * other.requests as f64 / self.requests as f64;
-        self.max_ms = self.max_ms.max(other.max_ms);
-    }
+fn absorb(sum: &mut UrlFigures, other: &UrlFigures) {
+    sum.requests += other.requests;
+    sum.server_errors += other.server_errors;
+    sum.client_errors += other.client_errors;
+    sum.mean_ms += (other.mean_ms - sum.mean_ms) * other.requests as f64 / sum.requests as f64;
+    sum.max_ms = sum.max_ms.max(other.max_ms);
 }
 
 /// Sums the figures of each URL, and keeps the first of the ranking.
@@ -176,7 +155,7 @@ fn rank(urls: &mut Vec<UrlFigures>, search: &Search, limit: usize) {
     urls.dedup_by(|next, kept| {
         let is_same = next.url == kept.url && next.service == kept.service;
         if is_same {
-            kept.absorb(next);
+            absorb(kept, next);
         }
         is_same
     });

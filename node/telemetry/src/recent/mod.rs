@@ -17,6 +17,7 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+pub use starling_api::requests::UrlFigures;
 use starling_base::{
     access_log::{AccessLog, Record},
     clock::unix_now,
@@ -31,7 +32,7 @@ use tokio::{
 
 use self::{found::Tally, search::Matcher, store::Store};
 pub use self::{
-    found::{Found, LIMIT_MAX, Ranking, UrlFigures},
+    found::{Found, LIMIT_MAX, Ranking},
     search::Search,
 };
 use crate::NodeLabels;

@@ -1,10 +1,8 @@
 //! How the visit of a URL ended, what that means, and what mends it.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::check::CheckState::{self, Failed, Passed, Unchecked, Waiting, Warning};
 use starling_base::text::without_error_numbers;
-
-use self::CheckState::{Failed, Passed, Unchecked, Waiting, Warning};
 
 /// The codes of a node that gets no response from the origin.
 pub(super) const ORIGIN_FAILURES: [&str; 9] = [
@@ -18,22 +16,6 @@ pub(super) const ORIGIN_FAILURES: [&str; 9] = [
     "head-timeout",
     "timeout",
 ];
-
-/// The gravest comes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum CheckState {
-    /// Visitors get no page.
-    Failed,
-    /// HTTPS is refused until the host has its certificate.
-    Waiting,
-    /// The site answers in a way that may be meant, such as with 403.
-    Warning,
-    Passed,
-    /// No request was sent.
-    Unchecked,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Outcome {

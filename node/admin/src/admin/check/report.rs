@@ -7,8 +7,15 @@ use std::{
 
 use axum::{Json, extract::Path};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use starling_analytics::Missing;
+use serde::Deserialize;
+use starling_api::{
+    certificates::{PendingCertificate, PendingState},
+    check::{
+        CHECK_TIMEOUT, CheckReport, CheckResult,
+        CheckState::{Failed, Passed, Unchecked, Warning},
+    },
+    report,
+};
 use starling_edge::check::Depth;
 use starling_link::rpc::ask_each;
 use starling_proto::settings::formats::is_dns_name;
@@ -16,64 +23,20 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     causes, connectors,
-    outcome::{
-        CheckState::{self, Failed, Passed, Unchecked, Warning},
-        ORIGIN_FAILURES, Outcome,
-    },
+    outcome::{ORIGIN_FAILURES, Outcome},
     survey::{Page, Seen, Survey, failing_at},
 };
 use crate::admin::{
-    AdminState, Answer, Api, ApiError, Params, PendingCertificate, PendingState, Permit,
+    AdminState, Answer, Api, ApiError, Params, Permit,
     hosts::{Hosts, is_public_name},
     purge,
 };
 
-/// A check ends within this time, however many nodes are silent.
-pub const CHECK_TIMEOUT: Duration = Duration::from_secs(24);
 const ORDERS_TIMEOUT: Duration = Duration::from_secs(10);
 const ORDERS_POLL: Duration = Duration::from_millis(200);
 /// A check asks the nodes for this long whether their own requests to the origin fail.
 const FAILING_TIMEOUT: Duration = Duration::from_secs(1);
 const HOSTS_MAX: usize = 256;
-/// A line names so many URLs.
-const URLS_MAX: usize = 4;
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Check")]
-#[non_exhaustive]
-pub struct CheckReport {
-    /// The gravest state among the results.
-    pub verdict: CheckState,
-    /// The number of hosts that were requested.
-    pub hosts: usize,
-    /// The number of hosts beyond the limit of one check.
-    pub skipped_hosts: usize,
-    /// The number of nodes at which they were requested.
-    pub nodes: usize,
-    /// The gravest come first.
-    pub results: Vec<CheckResult>,
-    /// The hosts that wait for a certificate, with the DNS records to add.
-    pub pending: Vec<PendingCertificate>,
-    /// The live nodes that took no part.
-    pub missing: Vec<Missing>,
-}
-
-/// URLs that fared alike at the same nodes.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct CheckResult {
-    pub state: CheckState,
-    pub urls: Vec<String>,
-    pub nodes: Vec<String>,
-    /// The cause, such as `port-closed`, `redirect-loop` or `origin`. Later releases may add others.
-    pub code: String,
-    /// The status of the last response.
-    pub status: Option<u16>,
-    pub text: String,
-    /// The redirects on the way, and the rule that answered.
-    pub detail: Option<String>,
-    pub remedy: Option<String>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -182,7 +145,7 @@ impl AdminState {
         let late = |_| ApiError::unavailable("the check did not end in time");
         let (results, Survey { nodes, missing, .. }) = timeout(CHECK_TIMEOUT, run).await.map_err(late)?;
         let verdict = results.first().map_or(Unchecked, |result| result.state);
-        Ok(CheckReport {
+        Ok(report!(CheckReport {
             verdict,
             hosts: hosts.len(),
             skipped_hosts,
@@ -190,7 +153,7 @@ impl AdminState {
             results,
             pending,
             missing,
-        })
+        }))
     }
 
     /// The first hosts of all services come first.
@@ -205,21 +168,8 @@ impl AdminState {
     }
 }
 
-impl CheckResult {
-    /// The first URLs and the text, in one line.
-    pub fn summary(&self) -> String {
-        self.summary_for(&self.urls)
-    }
-
-    pub(crate) fn is_origin_failure(&self) -> bool {
-        ORIGIN_FAILURES.contains(&&*self.code)
-    }
-
-    pub(crate) fn summary_for(&self, urls: &[String]) -> String {
-        let (named, rest) = urls.split_at(urls.len().min(URLS_MAX));
-        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-        format!("{}{more}: {}", named.join(", "), self.text)
-    }
+pub(crate) fn is_origin_failure(result: &CheckResult) -> bool {
+    ORIGIN_FAILURES.contains(&&*result.code)
 }
 
 /// Chooses the turn at random, so that a repeated check tries other nodes.
@@ -259,15 +209,17 @@ fn results(survey: &Survey<'_>, all: Vec<Seen>) -> Vec<CheckResult> {
     for ((outcome, url), nodes) in by_url {
         by_nodes.entry((outcome, nodes)).or_default().push(url);
     }
-    let result = |((outcome, nodes), urls): ((Outcome, _), _)| CheckResult {
-        state: outcome.state,
-        urls,
-        nodes: Vec::from_iter(nodes),
-        status: outcome.status,
-        text: outcome.text(),
-        detail: outcome.details(),
-        remedy: outcome.remedy().map(str::to_owned),
-        code: outcome.code,
+    let result = |((outcome, nodes), urls): ((Outcome, _), _)| {
+        report!(CheckResult {
+            state: outcome.state,
+            urls,
+            nodes: Vec::from_iter(nodes),
+            status: outcome.status,
+            text: outcome.text(),
+            detail: outcome.details(),
+            remedy: outcome.remedy().map(str::to_owned),
+            code: outcome.code,
+        })
     };
     by_nodes.into_iter().map(result).collect()
 }

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
+use starling_api::check::CheckState::{Failed, Warning};
 use starling_edge::check::Depth;
 use tokio::time::Instant;
 
-use super::{
-    outcome::CheckState::{Failed, Warning},
-    survey::{Page, Seen},
-};
+use super::survey::{Page, Seen};
 use crate::admin::AdminState;
 
 const HOSTS_MAX: usize = 32;

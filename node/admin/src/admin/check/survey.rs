@@ -12,6 +12,7 @@ use std::{
 
 use futures_util::future::join_all;
 use starling_analytics::Missing;
+use starling_api::check::CheckState::{Failed, Unchecked};
 use starling_edge::check::Depth;
 use starling_link::rpc::ask_each;
 use starling_origin::turns::{ON_DUTY, in_turn};
@@ -19,10 +20,7 @@ use starling_proto::{NodeId, members::View, purge::Region, ticket::Claim, traffi
 
 use super::{
     listeners::{Listeners, ListenersCall},
-    outcome::{
-        CheckState::{Failed, Unchecked},
-        Outcome,
-    },
+    outcome::Outcome,
     visit::{ANY_LABEL, ORDER_TIMEOUT, Order},
 };
 use crate::admin::AdminState;

@@ -15,6 +15,7 @@ use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
+use starling_api::check::CheckState::{Failed, Passed, Unchecked, Waiting, Warning};
 use starling_edge::check::{Depth, FIELD};
 use starling_origin::visitor::{self, CertificateFault};
 use starling_proto::{AddressClass, HostPattern};
@@ -25,13 +26,7 @@ use tokio::{
 };
 use url::{Position, Url};
 
-use super::{
-    listeners::Listeners,
-    outcome::{
-        CheckState::{Failed, Passed, Unchecked, Waiting, Warning},
-        Outcome,
-    },
-};
+use super::{listeners::Listeners, outcome::Outcome};
 use crate::admin::{AdminState, Answer, HostCertificate, ServiceViews, calls::NodeCall};
 
 /// No visit of an order begins after this time.

@@ -13,15 +13,13 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use starling_anycast::Routes;
+use starling_api::check::CheckState::Failed;
 use starling_edge::check::Depth;
 use starling_origin::turns::Neighbours;
 use starling_proto::{NodeId, members::Status, traffic::PopName};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    outcome::CheckState::Failed,
-    survey::{CALL_TIMEOUT, Page, Seen, Survey, failing_at},
-};
+use super::survey::{CALL_TIMEOUT, Page, Seen, Survey, failing_at};
 use crate::admin::{
     AdminState, Answer,
     calls::NodeCall,

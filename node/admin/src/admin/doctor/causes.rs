@@ -4,11 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_api::{
+    check::{CheckResult, CheckState},
+    doctor::{Finding, Severity},
+};
 use url::Url;
 
 use crate::admin::{
-    CheckResult, CheckState, Finding, ServiceViews, Severity,
+    ServiceViews,
+    check::report::is_origin_failure,
     faults::{Causes, Fault, ORIGIN_ERROR, ORIGIN_SILENT, REQUEST_FAILED},
+    reports::doctor::named_fault,
 };
 
 /// The faults of the findings that come from a status, by their `problem`.
@@ -89,7 +95,7 @@ fn roots_at_each(nodes: &[String], causes: &Causes) -> BTreeSet<usize> {
 }
 
 fn fault_of_finding(finding: &Finding, known: &Faults) -> Fault {
-    let fault = known.get(&finding.problem).cloned().or_else(|| finding.named_fault()).unwrap_or_default();
+    let fault = known.get(&finding.problem).cloned().or_else(|| named_fault(finding)).unwrap_or_default();
     match finding.nodes.as_slice() {
         [node] => fault.with("node", node),
         _ => fault,
@@ -100,7 +106,7 @@ fn fault_of_request(result: &CheckResult, url: &str, services: &ServiceViews) ->
     let Ok(url) = Url::parse(url) else { return Fault::default() };
     let host = url.host_str().unwrap_or_default();
     let Some(service) = services.for_host(host) else { return Fault::default() };
-    let code = if result.is_origin_failure() {
+    let code = if is_origin_failure(result) {
         ORIGIN_SILENT
     } else if result.code == "origin" && result.status >= Some(500) {
         ORIGIN_ERROR

@@ -1,6 +1,6 @@
 //! Compares the clocks of nodes by the four times of a call, as NTP does (RFC 5905 section 8).
 
-use crate::admin::Finding;
+use starling_api::doctor::Finding;
 
 const WARNING_MS: u64 = 1_000;
 /// The status reports a difference from here on.
@@ -46,7 +46,7 @@ pub(super) fn findings(offsets: &[(&str, Offset)]) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::Severity;
+    use starling_api::doctor::Severity;
 
     #[test]
     fn the_clock_that_differs_from_most_is_named_and_a_slow_path_is_not() {

@@ -12,6 +12,10 @@ use std::{
 use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::{
+    doctor::{DIAGNOSIS_TIMEOUT, Diagnosis, ExaminedNode, Finding, Severity},
+    status::StatusReport,
+};
 use starling_base::clock::unix_ms;
 use starling_link::rpc::{CallError, ask_each};
 use starling_proto::members::{Member, Status};
@@ -19,16 +23,13 @@ use tokio::time::{Instant, timeout_at};
 
 use self::{causes::Faults, clocks::Offset};
 use super::{
-    AdminState, Answer, Api, ApiError, Diagnosis, Examination, ExaminationRequest, ExaminedNode, Finding,
-    Params, Severity, StatusReport,
+    AdminState, Answer, Api, ApiError, Examination, ExaminationRequest, Params,
     calls::NodeCall,
     faults::Fault,
     hosts::Hosts,
     overview::{AnyReport, ReportCall},
 };
 
-/// A whole diagnosis ends within this time, however many nodes are silent.
-pub const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(25);
 /// The time that one node has, with the way there and back.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 

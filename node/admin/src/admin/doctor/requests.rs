@@ -1,8 +1,12 @@
 //! Adds the result of the check by real requests to the findings of the nodes.
 
 use starling_analytics::Missing;
+use starling_api::{
+    check::{CheckReport, CheckState},
+    doctor::Finding,
+};
 
-use crate::admin::{Answer, CheckReport, CheckState, Finding};
+use crate::admin::Answer;
 
 pub(super) fn add(findings: &mut Vec<Finding>, report: Answer<CheckReport>) {
     let skipped =

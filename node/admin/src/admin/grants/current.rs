@@ -2,32 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::grants::ServiceGrant;
 use starling_edge::ServiceSettings;
-use starling_origin::reach::Claims;
 use starling_state::{
-    grants::{GrantRecord, Right, Shares},
+    grants::{GrantRecord, Right, named_by},
     services::{FROM_FILE, staging::StagedRecord},
 };
 
 use crate::admin::AdminState;
-
-/// What a service and its editors may use.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub struct ServiceGrant {
-    /// Editors may add these hosts, and upload certificates for them. A name includes its `www.`, and `*.NAME` is all below it.
-    pub domains: BTreeSet<String>,
-    /// The service may reach these, beside public servers that are neither nodes nor origins of other services.
-    pub servers: BTreeSet<String>,
-    /// Editors may use these names for `origin.host_header` and `origin.sni`, beside the domains and an origin's own name.
-    pub origin_hosts: BTreeSet<String>,
-    /// The rules and functions of editors may read these lists.
-    pub lists: BTreeSet<String>,
-    pub shares: Shares,
-    /// The servers that editors have chosen, with the addresses that they had then.
-    pub claims: Claims,
-}
 
 /// What nodes serve for a service. The settings of a service that does not exist are empty.
 pub(super) struct Definitions {
@@ -36,24 +18,13 @@ pub(super) struct Definitions {
     staged: Option<ServiceSettings>,
 }
 
-impl ServiceGrant {
-    pub(super) fn of(state: &AdminState, service: &str) -> Self {
-        // The record is read second: it is written before any definition that departs from it.
-        let definitions = Definitions::of(state, service);
-        let mut record = GrantRecord::of(&state.records.catalog(), service);
-        let [domains, servers, origin_hosts, lists] =
-            Right::ALL.map(|right| definitions.granted(right, record.stored(right).take()));
-        Self { domains, servers, origin_hosts, lists, shares: record.shares, claims: record.claims }
-    }
-
-    pub fn entries(&self, right: Right) -> &BTreeSet<String> {
-        match right {
-            Right::Domains => &self.domains,
-            Right::Servers => &self.servers,
-            Right::OriginHosts => &self.origin_hosts,
-            Right::Lists => &self.lists,
-        }
-    }
+pub(super) fn grant_of(state: &AdminState, service: &str) -> ServiceGrant {
+    // The record is read second: it is written before any definition that departs from it.
+    let definitions = Definitions::of(state, service);
+    let mut record = GrantRecord::of(&state.records.catalog(), service);
+    let [domains, servers, origin_hosts, lists] =
+        Right::ALL.map(|right| definitions.granted(right, record.stored(right).take()));
+    ServiceGrant { domains, servers, origin_hosts, lists, shares: record.shares, claims: record.claims }
 }
 
 impl Definitions {
@@ -71,13 +42,13 @@ impl Definitions {
     }
 
     pub fn named(&self, right: Right) -> BTreeSet<String> {
-        self.staged.iter().chain([&*self.current]).flat_map(|settings| right.named_by(settings)).collect()
+        self.staged.iter().chain([&*self.current]).flat_map(|settings| named_by(right, settings)).collect()
     }
 
     /// A node's file changes without the API, so what it names counts beside the record.
     pub fn granted(&self, right: Right, stored: Option<BTreeSet<String>>) -> BTreeSet<String> {
         match stored {
-            Some(stored) if self.is_of_file => &stored | &right.named_by(&self.current),
+            Some(stored) if self.is_of_file => &stored | &named_by(right, &self.current),
             Some(stored) => stored,
             None => self.named(right),
         }

@@ -5,13 +5,17 @@
 
 use std::time::Duration;
 
+use starling_api::grants::ServiceGrant;
 use starling_edge::ServiceSettings;
 use starling_origin::reach::{Claims, Reach, Server, look_up};
 use starling_rules::{facts::Fact, language::Uses};
-use starling_state::{grants::Right, services::FROM_FILE};
+use starling_state::{
+    grants::{Right, named_by},
+    services::FROM_FILE,
+};
 use tokio::time::{Instant, timeout_at};
 
-use super::{bounds, current::ServiceGrant, domains::Domains};
+use super::{bounds, current::grant_of, domains::Domains};
 use crate::admin::{AdminState, Answer, Api, ApiError, Permit, site_redirects::own_list};
 
 /// The time for the names of all new servers.
@@ -30,7 +34,7 @@ pub(crate) async fn check(api: &Api, permit: &Permit, name: &str, definition: &s
     let state = &api.state;
     let new = state.editor.parse(name, definition).map_err(ApiError::invalid)?;
     let old = state.editor.current(name).unwrap_or_default();
-    let grant = ServiceGrant::of(state, name);
+    let grant = grant_of(state, name);
 
     bounds::check(&old, &new).map_err(ApiError::forbidden)?;
     check_names(state, &grant, &old, &new)?;
@@ -50,7 +54,7 @@ pub(crate) fn check_condition(
     if permit.is_admin() {
         return Ok(());
     }
-    let granted = ServiceGrant::of(state, service).lists;
+    let granted = grant_of(state, service).lists;
     match uses.lists.iter().find(|list| !granted.contains(*list)) {
         Some(list) => Err(outside(&format!("the list {list}"), service)),
         None => Ok(()),
@@ -116,7 +120,7 @@ fn check_names(
     old: &ServiceSettings,
     new: &ServiceSettings,
 ) -> Answer<()> {
-    let added = |right: Right| &right.named_by(new) - &right.named_by(old);
+    let added = |right: Right| &named_by(right, new) - &named_by(right, old);
     let domains = Domains::of(state, &new.name)?;
     for host in added(Right::Domains) {
         domains.demand(&host)?;

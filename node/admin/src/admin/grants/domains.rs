@@ -5,7 +5,7 @@ use std::{cell::OnceCell, collections::BTreeSet, sync::Arc};
 use starling_edge::Services;
 use starling_proto::HostPattern;
 
-use super::current::ServiceGrant;
+use super::current::grant_of;
 use crate::admin::{AdminState, Answer, ApiError};
 
 pub(crate) struct Domains {
@@ -27,7 +27,7 @@ impl Domains {
     pub fn of(state: &AdminState, service: &str) -> Answer<Self> {
         Ok(Self {
             service: service.to_owned(),
-            granted: ServiceGrant::of(state, service).domains,
+            granted: grant_of(state, service).domains,
             services: state.edge()?.current_services(),
             others: OnceCell::new(),
         })

@@ -14,12 +14,12 @@ use starling_proto::{
     purge::{Catalog, EntryId, kinds::GRANT},
 };
 use starling_state::{
-    grants::{GrantRecord, Right},
+    grants::{GrantRecord, Right, named_by},
     services::FROM_FILE,
 };
 
 use super::{
-    current::{Definitions, ServiceGrant},
+    current::{Definitions, grant_of},
     definition::{claim_servers, server_of},
 };
 use crate::admin::{AdminState, Answer, ApiError, Permit, levels::demand_level};
@@ -56,7 +56,7 @@ pub(crate) async fn claims(
     let (Writer::Editor, Some(definition)) = (writer, definition) else { return Ok(Claims::new()) };
     let old = state.editor.current(service).unwrap_or_default();
     let new = parse(state, service, definition)?;
-    claim_servers(state, &ServiceGrant::of(state, service), &old, &new).await
+    claim_servers(state, &grant_of(state, service), &old, &new).await
 }
 
 /// Must succeed before a checked definition is committed or staged. `None` is a deletion.
@@ -84,7 +84,7 @@ pub(crate) async fn prepare(
     let written = edit(state, service, |record| {
         for right in Right::ALL {
             let departs =
-                writer == Writer::Editor && right.named_by(&new) != right.named_by(&definitions.current);
+                writer == Writer::Editor && named_by(right, &new) != named_by(right, &definitions.current);
             let stored = record.stored(right);
             if departs || stored.is_some() {
                 *stored = Some(definitions.granted(right, stored.take()));
@@ -149,7 +149,7 @@ pub(super) async fn edit(
 /// A claimed public server stays an editor's choice, also if a rollback or a restore brings it back.
 fn grant_added(record: &mut GrantRecord, old: &ServiceSettings, new: &ServiceSettings) {
     for right in Right::ALL {
-        let mut added = &right.named_by(new) - &right.named_by(old);
+        let mut added = &named_by(right, new) - &named_by(right, old);
         if right == Right::Servers {
             added.retain(|entry| !is_claimed_in_public(&record.claims, entry));
         }
@@ -173,7 +173,7 @@ fn withdraw_dropped(record: &mut GrantRecord, old: &ServiceSettings, new: &Servi
     let used = claim_keys(&new.named_servers());
     record.claims.retain(|server, _| used.contains(server));
     for right in Right::ALL {
-        let dropped = &right.named_by(old) - &right.named_by(new);
+        let dropped = &named_by(right, old) - &named_by(right, new);
         if let Some(stored) = record.stored(right) {
             stored.retain(|entry| !dropped.contains(entry));
         }

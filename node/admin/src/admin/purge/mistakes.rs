@@ -1,9 +1,9 @@
 //! Purges that are well-formed, but would not match what their sender means. The APIs of other CDNs accept them.
 
-use crate::admin::{
-    ApiError, PurgeBody, ServiceViews,
-    urls::{host_name, split},
-};
+use starling_api::purge::PurgeBody;
+use starling_inputs::urls::{host_name, split};
+
+use crate::admin::{ApiError, ServiceViews};
 
 /// Adds the words of each tag, since spaces separate tags in a response. Only a cache group can hold one.
 pub(super) fn split_tags(body: &mut PurgeBody) {

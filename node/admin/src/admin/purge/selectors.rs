@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use http::StatusCode;
+use starling_api::purge::PurgeBody;
 use starling_cluster::purges::Timeouts;
+use starling_inputs::urls::{host_name, split};
 use starling_proto::{
     cache::{purging, tags},
     purge::{Change, Mode, Purge, Selector},
@@ -13,9 +15,7 @@ use starling_service::purge::add_written;
 
 use super::mistakes;
 use crate::admin::{
-    Answer, ApiError, Permit, PurgeBody, PurgeRequest, ServiceView, ServiceViews,
-    dashboard_service::is_dashboard,
-    urls::{host_name, split},
+    Answer, ApiError, Permit, PurgeRequest, ServiceView, ServiceViews, dashboard_service::is_dashboard,
 };
 
 /// Selectors in one purge; more are sent as several purges.

@@ -1,9 +1,5 @@
-//! The JSON that several handlers share, or that the rest of the node produces. Any other body lies beside its handler.
+//! What several handlers share beside the types of `starling_api`.
 
-pub(super) mod certificates;
 pub(super) mod doctor;
 pub(super) mod keys;
-pub(super) mod purges;
-pub(super) mod routes;
-pub(super) mod status;
 pub(super) mod trial;

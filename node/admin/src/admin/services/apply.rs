@@ -7,10 +7,10 @@ use std::{
 
 use axum::{Json, extract::Request};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use starling_api::services::{AppliedChange, ApplyReport};
 use starling_base::tasks::spawn_blocking;
 use starling_proto::{purge::Catalog, settings::formats::NAME_RULE, ticket::is_name};
-use starling_service::rules::effect::RuleExample;
 use starling_state::{
     audit::AuditEntry,
     lists::RedirectPlan,
@@ -52,30 +52,6 @@ pub(crate) struct Apply {
     dry_run: bool,
     /// The changes go to one PoP first. Each is promoted or undone by itself.
     stage: Option<Staging>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ApplyReport {
-    pub dry_run: bool,
-    /// In the order in which they are made.
-    pub changes: Vec<AppliedChange>,
-    pub unchanged: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct AppliedChange {
-    /// A service, or a list as rules name it: `$NAME`.
-    pub name: String,
-    /// `unstage` ends a staged change of a service whose current definition is the wanted one.
-    #[schemars(extend("enum" = ["create", "change", "delete", "reset", "stage", "unstage"]))]
-    pub action: String,
-    /// The hunks of a unified diff. For a list, these are the first lines that it loses and gains.
-    pub diff: String,
-    /// The new version. A dry run and a staged change have none.
-    pub version: Option<u64>,
-    /// What becomes of one request for each of the first new or changed rules.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub examples: Vec<RuleExample>,
 }
 
 pub(crate) async fn apply(api: Api, request: Request) -> Answer<Json<Reviewed<ApplyReport>>> {

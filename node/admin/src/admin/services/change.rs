@@ -2,8 +2,7 @@
 
 use axum::body::Body;
 use http::{Request, StatusCode};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::services::ServiceSet;
 use starling_base::records::{EditError, Retries};
 use starling_origin::reach::Claims;
 use starling_proto::purge::EntryId;
@@ -20,19 +19,6 @@ use crate::admin::{
     operations::SET_TIMEOUT,
     review::{self, Findings, Reviewed},
 };
-
-/// The result of a change of a service.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ServiceSet {
-    pub name: String,
-    /// The log entry, as `region/epoch/index`.
-    pub id: String,
-    /// It is absent if a concurrent change has won, or if the history could not be written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<u64>,
-    /// The reason why this node does not serve the new definition.
-    pub problem: Option<String>,
-}
 
 /// Reads the body, and converts JSON to TOML.
 pub(crate) async fn definition_of(request: Request<Body>) -> Result<String, ApiError> {

@@ -5,11 +5,10 @@ use std::{collections::HashMap, net::IpAddr};
 use axum::{Json, extract::Path};
 use schemars::JsonSchema;
 use serde::Serialize;
+use starling_api::certificates::{CertificateSource, PendingCertificate};
 use starling_proto::HostPattern;
 
-use crate::admin::{
-    AdminState, Answer, Api, CertificateSource, DnsTargets, PendingCertificate, Permit, hosts::Hosts,
-};
+use crate::admin::{AdminState, Answer, Api, DnsTargets, Permit, hosts::Hosts};
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Domains {

@@ -8,6 +8,7 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
+use starling_api::certificates::PendingState;
 use starling_base::{access_log::timestamp, tasks::spawn_blocking};
 use starling_service::rules::effect::Flaw;
 
@@ -20,7 +21,7 @@ use super::{
     origins,
 };
 use crate::admin::{
-    Answer, Api, Params, PendingState, Permit, ServiceView, dashboard_service::is_dashboard, hosts::Hosts,
+    Answer, Api, Params, Permit, ServiceView, dashboard_service::is_dashboard, hosts::Hosts,
     origin_faults::OriginFault,
 };
 

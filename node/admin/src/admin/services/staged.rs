@@ -7,16 +7,14 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Group;
+use starling_api::services::StagedStatus;
 use starling_base::{access_log::timestamp, clock::unix_ms, records::EditError};
 use starling_edge::ALL;
 use starling_proto::purge::Catalog;
-use starling_state::{
-    audit::Author,
-    services::{
-        history::change_id,
-        outcomes::Outcomes,
-        staging::{STAGED, StagedRecord, StagedState},
-    },
+use starling_state::services::{
+    history::change_id,
+    outcomes::Outcomes,
+    staging::{STAGED, StagedRecord, StagedState},
 };
 
 use super::{change::check, trial::BASELINE_MS, watch::PopReport};
@@ -29,30 +27,6 @@ use crate::admin::{
 
 const DURATION_MS: u64 = 300_000;
 const DURATION_MS_MAX: u64 = 7 * 86_400_000;
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "StagedChange")]
-pub struct StagedStatus {
-    /// The name of the service.
-    pub name: String,
-    pub id: String,
-    pub region: String,
-    pub pop: String,
-    pub author: Author,
-    /// RFC 3339.
-    pub started_at: String,
-    /// The earliest time of its promotion. Without one, only a command promotes it.
-    pub promote_at: Option<String>,
-    pub state: StagedState,
-    /// Why it waits, or why it ended.
-    pub reason: Option<String>,
-    /// The service's requests at this PoP in the ten minutes before.
-    pub baseline: Outcomes,
-    /// Its requests under the staged definition.
-    pub observed: Outcomes,
-    /// The live nodes of the PoP that do not answer or do not serve it.
-    pub missing: Vec<String>,
-}
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct StagedList {

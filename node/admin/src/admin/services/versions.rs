@@ -3,7 +3,8 @@
 use axum::{Json, extract::Path};
 use http::StatusCode;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use starling_api::services::{ServiceDiff, ServiceHistory, ServiceSet, ServiceVersion};
 use starling_base::{access_log::timestamp, tasks::spawn_blocking};
 use starling_state::{
     audit::Author,
@@ -17,7 +18,7 @@ use starling_state::{
 };
 
 use super::{
-    change::{ServiceSet, check, commit},
+    change::{check, commit},
     staged::not_running,
     summary::{self, Reader},
 };
@@ -27,41 +28,6 @@ use crate::admin::{
 };
 
 const STAGED: &str = "staged";
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ServiceHistory {
-    pub name: String,
-    /// The newest first.
-    pub versions: Vec<ServiceVersion>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ServiceVersion {
-    /// Version 0 is the definition in this node's file.
-    pub version: u64,
-    /// RFC 3339. Version 0 has none.
-    pub time: Option<String>,
-    pub author: Author,
-    pub action: VersionAction,
-    /// The version that a rollback returned to.
-    pub restores: Option<u64>,
-    pub current: bool,
-    /// The difference from the version before, in words. It is empty if either has no definition.
-    #[serde(default)]
-    pub summary: String,
-    /// Only a token that may edit the service sees it. A definition from the file lacks its secrets, and a deletion has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub definition: Option<String>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ServiceDiff {
-    pub name: String,
-    pub from: String,
-    pub to: String,
-    /// The hunks of a unified diff. It is empty if the definitions are the same.
-    pub diff: String,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -3,10 +3,11 @@
 use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::tokens::TokenChange;
 use starling_base::tokens::{SESSION_SEPARATOR, sessions};
 
 use crate::admin::{
-    Answer, Api, Params, Permit, TokenChange, audit,
+    Answer, Api, Params, Permit, audit,
     people::{issued, passkeys, records},
     team::{listing::PersonStatus, no_session},
     tokens,

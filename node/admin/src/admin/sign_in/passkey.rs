@@ -5,6 +5,7 @@ use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use starling_api::tokens::TokenChange;
 use starling_base::{
     clock::unix_ms,
     tokens::{
@@ -24,7 +25,7 @@ use super::{
     session,
 };
 use crate::admin::{
-    Answer, Api, ApiError, Empty, JsonBody, Permit, TokenChange, audit,
+    Answer, Api, ApiError, Empty, JsonBody, Permit, audit,
     auth::attempts::SignInMethod,
     levels::demand_level,
     people::{

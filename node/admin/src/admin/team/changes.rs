@@ -4,6 +4,7 @@ use axum::{Json, extract::Path};
 use http::HeaderMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use starling_api::tokens::TokenChange;
 use starling_base::{
     clock::unix_ms,
     tokens::{Scope, people::Person, sessions},
@@ -15,7 +16,7 @@ use starling_proto::purge::{
 use starling_state::invites::Invites;
 
 use crate::admin::{
-    Answer, Api, ApiError, JsonBody, Params, Permit, TokenChange, audit,
+    Answer, Api, ApiError, JsonBody, Params, Permit, audit,
     auth::role::Role,
     people::{
         issued::{self, Issued, IssuedKind},

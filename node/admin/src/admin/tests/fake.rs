@@ -1,8 +1,14 @@
 //! A node that records what the API asks of it. Magic tags, names and URLs select its failures.
 
+use starling_api::{
+    routes::{DrainBody, DrainState, DrainStatus},
+    status::StatusReport,
+    warm::WarmResult,
+};
 use starling_base::{clock::Clock, records::EditError, trust::Trust};
 use starling_bucket as bucket;
 use starling_cluster::purges::Purger;
+use starling_inputs::urls::TargetUrl;
 use starling_link::rpc::Nodes;
 use starling_proto::purge::{Catalog, Change, EntryId};
 use tokio::{sync::watch, time::Instant};

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use starling_base::tokens::Scope;
+
 use super::*;
 
 async fn document() -> Value {
@@ -65,4 +67,9 @@ async fn every_operation_demands_the_token_that_the_document_names() {
     assert_eq!(node.get("/v1/nothing", &[]).await, StatusCode::NOT_FOUND);
     assert_eq!(node.get("/v1/purge", &[]).await, StatusCode::METHOD_NOT_ALLOWED);
     node.stop().await;
+}
+
+#[test]
+fn the_schema_of_a_token_names_every_scope() {
+    assert_eq!(starling_api::tokens::SCOPES, Scope::ALL.map(Scope::as_str));
 }

@@ -12,12 +12,13 @@ use http::{Request, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
+use starling_api::purge::PurgeBody;
 
 use super::{
     edgegrid::{self, Nonces},
     purging::received,
 };
-use crate::admin::{Answer, Api, ApiError, PurgeBody, purge::selectors};
+use crate::admin::{Answer, Api, ApiError, purge::selectors};
 
 #[derive(Deserialize, JsonSchema)]
 #[schemars(rename = "AkamaiPurge")]

@@ -1,9 +1,10 @@
 //! CloudFront's `InvalidationBatch`, and the purge that it means.
 
 use serde::{Deserialize, Serialize};
+use starling_api::purge::PurgeBody;
 use starling_base::output::causes;
 
-use crate::admin::{ApiError, PurgeBody, ServiceView};
+use crate::admin::{ApiError, ServiceView};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -10,12 +10,13 @@ use http::{HeaderMap, Request, StatusCode};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use starling_api::purge::PurgeBody;
 use starling_base::tokens::{Scope, bearer};
 use starling_state::services::id_of;
 
 use super::purging::{purge_of, service};
 use crate::admin::{
-    Answer, Api, ApiError, Permit, PurgeBody, ServiceView, ServiceViews, dashboard_service::is_dashboard,
+    Answer, Api, ApiError, Permit, ServiceView, ServiceViews, dashboard_service::is_dashboard,
     extract::body_of,
 };
 

@@ -267,7 +267,8 @@ pub(super) fn refusal(error: &ApiError) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::{PurgeBody, ServiceView};
+    use crate::admin::ServiceView;
+    use starling_api::purge::PurgeBody;
 
     fn service(hosts: &[&str]) -> ServiceView {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();

@@ -11,13 +11,12 @@ use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use starling_api::purge::PurgeBody;
 use starling_base::tokens::{Scope, bearer};
 use starling_state::services::id_of;
 
 use super::purging::{purge_of, service};
-use crate::admin::{
-    Answer, Api, ApiError, Empty, Permit, PurgeBody, PurgeReceipt, extract::body_of, purge::selectors,
-};
+use crate::admin::{Answer, Api, ApiError, Empty, Permit, PurgeReceipt, extract::body_of, purge::selectors};
 
 /// The command line does not start without this document, although it needs nothing in it when it has a token.
 pub(crate) async fn accounts() -> Json<Empty> {

@@ -2,10 +2,9 @@
 
 use axum::body::{Body, Bytes};
 use http::{Request, StatusCode, request::Parts};
+use starling_api::purge::PurgeBody;
 
-use crate::admin::{
-    Api, ApiError, Permit, PurgeBody, PurgeReceipt, ServiceView, extract::body_of, purge::selectors,
-};
+use crate::admin::{Api, ApiError, Permit, PurgeReceipt, ServiceView, extract::body_of, purge::selectors};
 
 /// Reads a whole request, because its signature covers the body.
 pub(super) async fn received(request: Request<Body>) -> Result<(Parts, Bytes), ApiError> {

@@ -6,8 +6,9 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_analytics::Missing;
+use starling_api::waf::{WafMatches, WafSuggestions};
 use starling_base::tasks::spawn_blocking;
-use starling_firewall::{Criteria, Event, Exclusion, Observed, Settings, Suggestions};
+use starling_firewall::{Criteria, Exclusion, Observed, Settings};
 
 use crate::admin::{
     AdminState, Answer, Api, ApiError, Params, Permit, calls::NodeCall, levels::all_have_level,
@@ -18,20 +19,6 @@ const LIMIT_MAX: usize = 1_000;
 const EVENTS_MAX: usize = 20_000;
 /// The warnings about a change to blocking list so many groups of requests.
 const REFUSED_SHOWN: usize = 10;
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WafMatches {
-    /// The requests that reached the threshold, the latest first.
-    pub events: Vec<Event>,
-    pub missing: Vec<Missing>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WafSuggestions {
-    #[serde(flatten)]
-    pub found: Suggestions,
-    pub missing: Vec<Missing>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -11,9 +11,11 @@
 //! Time (microseconds) and randomness are arguments. A packet that changes the state is answered at once, so a session
 //! comes up within one slow interval of the side that started later.
 
+use starling_api::bfd::State;
+
 use super::{
     Report, Settings,
-    packet::{Diagnostic, Packet, State},
+    packet::{Diagnostic, Packet},
 };
 
 /// The minimum transmit interval while the session is not up (RFC 5880 section 6.8.3).

@@ -23,12 +23,11 @@ use std::{
 };
 
 use serde::Serialize;
+pub use starling_api::bfd::State;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::BgpError;
-
-pub use self::packet::State;
 
 /// The single-hop port (RFC 5881 section 4), and the multihop port (RFC 5883 section 5).
 const PORT: u16 = 3784;

@@ -1,5 +1,7 @@
 //! Control packets (RFC 5880 section 4.1), without authentication.
 
+use starling_api::bfd::State;
+
 /// The packet length without authentication, in bytes.
 pub const LENGTH: usize = 24;
 
@@ -9,24 +11,6 @@ const FINAL: u8 = 0x10;
 const AUTHENTICATED: u8 = 0x04;
 const DEMAND: u8 = 0x02;
 const MULTIPOINT: u8 = 0x01;
-
-/// The session state (RFC 5880 section 6.2).
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "BfdState")]
-pub enum State {
-    /// Administratively down.
-    AdminDown = 0,
-    /// Packets are not arriving in at least one direction.
-    #[default]
-    Down = 1,
-    /// The peer's packets are arriving.
-    Init = 2,
-    /// Packets are arriving in both directions.
-    Up = 3,
-}
 
 /// Why a session went down (RFC 5880 section 4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

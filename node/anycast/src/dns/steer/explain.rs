@@ -1,58 +1,14 @@
 //! Says which PoP a client gets and why, by the decision that answers its queries.
 
-use std::net::IpAddr;
-
 use ipnet::IpNet;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::{
+    dns::{Candidate, Explanation},
+    report,
+};
 use starling_proto::places::Point;
 
 use super::{Client, Table, block, rank::Purpose};
 use crate::dns::{Family, Names, Reason, clients::Clients, metrics::Cause};
-
-/// The usual answer for a client, apart from trials and other CDNs.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "DnsExplanation")]
-#[non_exhaustive]
-pub struct Explanation {
-    /// The choice and its reason, in sentences.
-    pub summary: String,
-    /// The part of the address that counts.
-    pub client: String,
-    /// Its latitude and longitude by the GeoIP files.
-    pub location: Option<(f64, f64)>,
-    /// The chosen PoP, unless none is available.
-    pub pop: Option<String>,
-    /// `prefix`, `round_trip`, `distance`, `weight` or `overflow`, if a PoP is available.
-    pub reason: Option<String>,
-    /// The network that shares this choice.
-    pub scope: String,
-    /// The available PoPs in the client's order, and then the others.
-    pub pops: Vec<Candidate>,
-}
-
-/// A PoP, as seen from one client.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "DnsCandidate")]
-#[non_exhaustive]
-pub struct Candidate {
-    /// Its name, with its region.
-    pub name: String,
-    /// Its addresses of both families.
-    pub addresses: Vec<IpAddr>,
-    /// The longest of its `clients` that matches.
-    pub prefix: Option<String>,
-    /// The median of the latest round trips from the client's network.
-    pub rtt_ms: Option<u16>,
-    /// The number of those round trips.
-    pub samples: u8,
-    /// It needs the locations of both the client and the PoP.
-    pub distance_km: Option<u32>,
-    /// Whether it is healthy, and has an address of the family.
-    pub is_available: bool,
-    /// The reason for its weight, or why it is not available.
-    pub state: String,
-}
 
 impl Names {
     /// Explains the choice for a client subnet, in its own family if a PoP is available in that.
@@ -78,7 +34,7 @@ impl Table {
             let entry = &self.pops[index];
             let path = learned.find(client.block).0.and_then(|network| network.path(entry.hash));
             let matching = entry.pop.clients.iter().filter(|prefix| prefix.contains(&client.block));
-            Candidate {
+            report!(Candidate {
                 name: entry.pop.name.to_string(),
                 addresses: families.iter().flat_map(|family| family.of(&entry.pop)).collect(),
                 prefix: matching.max_by_key(|prefix| prefix.prefix_len()).map(ToString::to_string),
@@ -96,7 +52,7 @@ impl Table {
                     false if entry.pop.is_usable() => "not available: no address of this family".to_owned(),
                     false => format!("not available: {}", entry.pop.reason),
                 },
-            }
+            })
         };
         let others = (0..self.pops.len()).filter(|index| !order.contains(index));
         let scope = decision.as_ref().filter(|_| order.len() > 1).map_or(0, |decision| decision.scope);
@@ -106,7 +62,7 @@ impl Table {
                 (&self.pops[decision.winner].pop.name, because(decision.cause, location.is_some()));
             format!("{} gets {pop}, {why}. The choice holds for {scope}.", client.block)
         });
-        Explanation {
+        report!(Explanation {
             summary,
             client: client.block.to_string(),
             location,
@@ -114,7 +70,7 @@ impl Table {
             reason: decision.map(|decision| decision.cause.as_str().to_owned()),
             scope,
             pops: order.iter().copied().chain(others).map(candidate).collect(),
-        }
+        })
     }
 }
 

@@ -4,8 +4,8 @@ use std::{net::IpAddr, time::Duration};
 
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
-use starling_admin::admin::Finding;
 use starling_anycast::dns::ZoneSettings;
+use starling_api::doctor::Finding;
 use starling_base::{
     metrics::{By, Collector, Scrape, expose},
     problem::Problem,

@@ -1,5 +1,8 @@
 //! Services that are set at run time: the table of one `[[services]]`, as a document of its own.
 
+use starling_inputs::excerpt::{Excerpts, SECTIONS};
+use starling_proto::settings::{Key, Shape};
+
 use super::*;
 
 const LIFETIME_MAX_MS: u64 = 86_400_000;
@@ -87,4 +90,34 @@ fn a_node_of_a_mesh_may_begin_with_nothing_to_serve() {
     assert!(
         problems(&format!("{token}{SHOP}"))[0].contains("names the service \"later\", which does not exist")
     );
+}
+
+#[test]
+fn the_commands_know_every_section_of_a_node() {
+    let is_table = |key: &&Key| matches!(key.shape, Shape::Table | Shape::Tables);
+    let sections = schema::SCHEMA.keys("").iter().filter(is_table).map(|key| key.path.as_str());
+    let mut sections = Vec::from_iter(sections.filter(|name| !["services", "rules"].contains(name)));
+    sections.sort_unstable();
+    assert_eq!(sections, SECTIONS);
+}
+
+#[test]
+fn the_excerpt_of_a_service_is_stored_and_refused_like_its_whole_file() {
+    let file = "[node]\nname = 'n'\n\n# The shop\n[[services]]\nname = 'shop'\nhosts = ['a']\norigins = ['http://b']\n\
+                [services.origin]\nhead_timeout = '5s'\n[[rules]]\nttl = '1h'\n\
+                [[services]]\nname = 'blog'\nhosts = ['c']\norigins = ['http://d']\n\
+                [[admin.tokens]]\nname = 't'\n[[services]]\nname = 'wrong'\nhosts = 1\n";
+    let outcome = |name, text: &str| {
+        definition(name, text).map(|stored| (stored.text, stored.left_out)).map_err(|error| error.to_string())
+    };
+    for name in ["shop", "blog", "wrong"] {
+        let excerpt = Excerpts::of(file).service(name);
+        assert!(excerpt.len() < file.len(), "{excerpt}");
+        assert_eq!(outcome(name, &excerpt), outcome(name, file));
+        assert_eq!(outcome(name, file).is_ok(), name != "wrong");
+    }
+
+    let only = "[[services]] # the shop\nhosts = ['a']\norigins = ['http://b']\n[services.origin]\nsni = 'b'\n[[services.routes]]\npath = '/'";
+    let stored = "\nhosts = ['a']\norigins = ['http://b']\n[origin]\nsni = 'b'\n[[routes]]\npath = '/'";
+    assert_eq!(outcome("shop", &Excerpts::of(only).service("shop")).unwrap().0, stored);
 }

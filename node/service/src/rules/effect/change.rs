@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use starling_api::rules::RuleExample;
 use starling_base::clock::unix_ms;
 use starling_rules::search::{Example, Found, Search};
 
@@ -23,18 +22,6 @@ const EXAMPLES_MAX: usize = 5;
 const TRIALS_MAX: usize = 50;
 /// A rule for all services is tried with so many of them.
 const SERVICES_MAX: usize = 16;
-
-/// One request that a new or changed rule applies to.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RuleExample {
-    pub rule: String,
-    /// Its method and URL, and what else the rule reads of it.
-    pub request: String,
-    /// What becomes of it now.
-    pub before: String,
-    /// What becomes of it after the change.
-    pub after: String,
-}
 
 #[derive(Default)]
 pub struct ChangeReview {

@@ -10,12 +10,13 @@ mod outcome;
 
 use std::{fmt, sync::Arc};
 
+pub use starling_api::rules::RuleExample;
 use starling_rules::{
     constants::mistakes_in,
     search::{Found, Search},
 };
 
-pub use self::change::{ChangeReview, RuleExample};
+pub use self::change::ChangeReview;
 use self::course::{Course, Hindrance, Obstacle, Purpose};
 use super::{ALL, Rule, Source};
 use crate::{Service, ServiceSettings};
