@@ -9,9 +9,30 @@ on:
 permissions: {}
 
 jobs:
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Compile the small client, and start it
+        run: |
+          node/packaging/client/compile macos-amd64
+          node/packaging/client/compile macos-arm64
+          target/client/starling-macos-arm64 version
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: target/client/starling-macos-*
+          if-no-files-found: error
+
   build:
+    needs: macos
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 330
     permissions:
       contents: read
     # buildah and the tests need the privileges to make namespaces.
@@ -28,6 +49,10 @@ jobs:
           # The test of the upgrade reads the former release's guides.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/download-artifact@v5
+        with:
+          name: macos
+          path: target/macos
       - name: Import the signing key
         env:
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
@@ -40,6 +65,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           node/packaging/release --tag "$GITHUB_REF_NAME" --image "ghcr.io/${GITHUB_REPOSITORY,,}" --out target/packages/release \
+            --clients target/macos \
             --former "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/v$FORMER/starling-$FORMER-linux-amd64.tar.gz" \
             --sign "$FINGERPRINT" --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/latest/download"
       - uses: actions/upload-artifact@v4

@@ -3,6 +3,7 @@
 mod analytics;
 mod applications;
 mod certificates;
+mod client;
 mod connectors;
 mod containers;
 mod credentials;
