@@ -127,6 +127,11 @@ def check_release(work: pathlib.Path) -> None:
     shutil.copytree(PACKAGING, work / "node/packaging")
     shutil.copy(WORKSPACE / "Cargo.toml", work)
     release = work / "node/packaging/release"
+    client = work / "node/client/Cargo.toml"
+    client.parent.mkdir()
+    client.write_text('version = "0.0.1"\n')
+    refused(f"node/client/Cargo.toml is not {VERSION}", release, "--tag", f"v{VERSION}")
+    shutil.copy(WORKSPACE / "node/client/Cargo.toml", client)
     refused(f"the version in Cargo.toml is {VERSION}", release, "--tag", f"v{VERSION}1")
     (work / "CHANGELOG.md").write_text(f"## Unreleased\n## {VERSION}1\n")
     refused("CHANGELOG.md has no heading", release, "--tag", f"v{VERSION}")
