@@ -44,7 +44,8 @@ async fn a_token_sees_its_own_services_alone() {
     let node = with_limited_token(&origin).await;
     let admin = node.admin_url();
     assert_eq!(starling(&["logs", "--admin", &admin]).await.code, Some(1));
-    assert_eq!(starling(&["logs", "--admin", &admin, "--where", "code=5"]).await.code, Some(2));
+    let mistaken = starling(&["logs", "--admin", &admin, "--token", TOKEN, "--where", "code=5"]).await;
+    assert_eq!(mistaken.code, Some(2));
     node.admin_get("/v1/logs?where=code%3D5").await.expect_status(422);
     node.admin_get("/v1/alerts").await.expect_status(403);
 
