@@ -21,7 +21,7 @@ if (!existsSync(program)) fail(`this package has no binary for ${system}; \`carg
 
 try {
   // The binary takes the place of this process, and so gets all its signals. Windows cannot do that.
-  if (!isWindows) process.execve(program, [program, ...words], process.env);
+  if (!isWindows) process.execve?.(program, [program, ...words], process.env);
 } catch (error) {
   fail(`${program} cannot start (${error}); on Linux it needs glibc 2.28`);
 }
