@@ -36,6 +36,7 @@ static long (*redirect)(__u32 interface, __u64 flags) = (void *)BPF_FUNC_redirec
 static long (*skb_load_bytes)(const void *skb, __u32 at, void *to, __u32 length) = (void *)BPF_FUNC_skb_load_bytes;
 static struct bpf_sock *(*skc_lookup_tcp)(void *skb, struct bpf_sock_tuple *tuple, __u32 length, __u64 netns,
                                           __u64 flags) = (void *)BPF_FUNC_skc_lookup_tcp;
+static struct bpf_tcp_sock *(*tcp_sock)(struct bpf_sock *socket) = (void *)BPF_FUNC_tcp_sock;
 static long (*sk_release)(void *socket) = (void *)BPF_FUNC_sk_release;
 
 enum {
@@ -50,6 +51,10 @@ enum {
     TUPLE_BYTES_V4 = 2 * (4 + 2),
     TUPLE_BYTES_V6 = 2 * (16 + 2),
     HANDSHAKE_SLOTS = 1 << 20,
+    // An ICMP error need not quote more of a TCP header than its ports and its sequence number.
+    QUOTED_TCP_BYTES = 8,
+    // An acknowledgement may be overtaken by later ones, or arrive before the kernel has noted what it sent.
+    SEQUENCE_SLACK = 1 << 20,
 };
 
 // One end of a connection, as the key of a map of networks. `Key` in `src/keys.rs` has the same layout.
@@ -96,7 +101,15 @@ struct packet {
 };
 
 enum kind { OTHER, FOR_NODE, OF_ANYCAST_CONNECTION };
-enum socket { NONE, CLOSED, OPEN };
+// What this machine has for the addresses and ports of a packet. A client may use a port again while a node still has the socket of
+// its earlier connection: one that has closed, or one that never learnt of its end.
+enum socket { NONE, CLOSED, OF_OTHER_CONNECTION, OPEN };
+
+// The start of a TCP header. A UDP header has the same ports.
+struct transport {
+    __be16 source_port, destination_port;
+    __be32 sequence, acknowledged;
+};
 
 INLINE void *first_of(struct map *map) {
     __u32 index = 0;
@@ -183,6 +196,7 @@ INLINE bool read_quoted(struct __sk_buff *skb, struct packet *error) {
     }
     error->source = quoted.destination;
     error->destination = quoted.source;
+    error->payload_at = quoted.payload_at;
     error->is_unusual |= quoted.is_unusual;
     return true;
 }
@@ -206,41 +220,58 @@ INLINE bool is_banned(struct end source) {
     return map_lookup_elem(&banned, &source);
 }
 
-INLINE enum socket look_up(struct __sk_buff *skb, void *tuple, __u32 tuple_bytes) {
+// Each connection begins at a random sequence number, so one of this machine's numbers tells two connections apart.
+INLINE bool is_sending_at(struct bpf_sock *socket, __be32 own_sequence) {
+    struct bpf_tcp_sock *tcp = tcp_sock(socket);
+    // The socket of an unfinished handshake shows no numbers.
+    if (!tcp)
+        return true;
+    __u32 first = tcp->snd_una - SEQUENCE_SLACK, last = tcp->snd_nxt + SEQUENCE_SLACK;
+    return __builtin_bswap32(own_sequence) - first <= last - first;
+}
+
+// `own_sequence` is the number that a packet acknowledges, or that an ICMP error quotes.
+INLINE enum socket look_up(struct __sk_buff *skb, void *tuple, __u32 tuple_bytes, __be32 own_sequence) {
     struct bpf_sock *socket = skc_lookup_tcp(skb, tuple, tuple_bytes, BPF_F_CURRENT_NETNS, 0);
     if (!socket)
         return NONE;
-    __u32 tcp_state = socket->state;
+    enum socket found;
+    if (socket->state == BPF_TCP_LISTEN)
+        found = NONE;
+    else if (socket->state == BPF_TCP_TIME_WAIT)
+        found = CLOSED;
+    else
+        found = is_sending_at(socket, own_sequence) ? OPEN : OF_OTHER_CONNECTION;
     sk_release(socket);
-    if (tcp_state == BPF_TCP_LISTEN)
-        return NONE;
-    return tcp_state == BPF_TCP_TIME_WAIT ? CLOSED : OPEN;
+    return found;
 }
 
-INLINE enum socket socket_of(struct __sk_buff *skb, const struct packet *packet) {
+INLINE enum socket socket_of(struct __sk_buff *skb, const struct packet *packet, __be32 own_sequence) {
     struct bpf_sock_tuple tuple = {};
     if (packet->source.ip_version == 4) {
         tuple.ipv4.saddr = packet->source.address[0];
         tuple.ipv4.daddr = packet->destination.address[0];
         tuple.ipv4.sport = packet->source.port;
         tuple.ipv4.dport = packet->destination.port;
-        return look_up(skb, &tuple, TUPLE_BYTES_V4);
+        return look_up(skb, &tuple, TUPLE_BYTES_V4, own_sequence);
     }
     __builtin_memcpy(tuple.ipv6.saddr, packet->source.address, sizeof(tuple.ipv6.saddr));
     __builtin_memcpy(tuple.ipv6.daddr, packet->destination.address, sizeof(tuple.ipv6.daddr));
     tuple.ipv6.sport = packet->source.port;
     tuple.ipv6.dport = packet->destination.port;
-    return look_up(skb, &tuple, TUPLE_BYTES_V6);
+    return look_up(skb, &tuple, TUPLE_BYTES_V6, own_sequence);
 }
 
 // `tuple` holds the addresses and the ports of a TCP or UDP packet.
-INLINE bool are_ends_ordinary(struct __sk_buff *skb, __u8 protocol, __be16 port, void *tuple, __u32 tuple_bytes) {
+INLINE bool are_ends_ordinary(struct __sk_buff *skb, __u8 protocol, const struct transport *transport, void *tuple, __u32 tuple_bytes) {
     if (protocol != IPPROTO_TCP && protocol != IPPROTO_UDP)
         return false;
-    if (!is_client_port(port))
+    if (!is_client_port(transport->destination_port))
         return true;
     struct state *own = first_of(&state);
-    return own && !own->has_bans && (protocol == IPPROTO_UDP || look_up(skb, tuple, tuple_bytes) == OPEN);
+    if (!own || own->has_bans)
+        return false;
+    return protocol == IPPROTO_UDP || look_up(skb, tuple, tuple_bytes, transport->acknowledged) == OPEN;
 }
 
 // Recognises most packets that need nothing, with few calls and little stack. Without CAP_PERFMON, the kernel puts a barrier
@@ -250,17 +281,17 @@ INLINE bool is_ordinary(struct __sk_buff *skb, __u32 ip_at) {
     if (skb->protocol == NETWORK_ORDER(ETH_P_IP)) {
         struct __attribute__((aligned(8))) {
             struct iphdr ip;
-            __be16 ports[2];
+            struct transport transport;
         } head = {};
         return !skb_load_bytes(skb, ip_at, &head, sizeof(head)) && 4 * head.ip.ihl == sizeof(head.ip) &&
-               are_ends_ordinary(skb, head.ip.protocol, head.ports[1], &head.ip.saddr, TUPLE_BYTES_V4);
+               are_ends_ordinary(skb, head.ip.protocol, &head.transport, &head.ip.saddr, TUPLE_BYTES_V4);
     }
     struct __attribute__((aligned(8))) {
         struct ipv6hdr ip;
-        __be16 ports[2];
+        struct transport transport;
     } head = {};
     return skb->protocol == NETWORK_ORDER(ETH_P_IPV6) && !skb_load_bytes(skb, ip_at, &head, sizeof(head)) &&
-           are_ends_ordinary(skb, head.ip.nexthdr, head.ports[1], &head.ip.saddr, TUPLE_BYTES_V6);
+           are_ends_ordinary(skb, head.ip.nexthdr, &head.transport, &head.ip.saddr, TUPLE_BYTES_V6);
 }
 
 INLINE __u64 mix(__u64 hash, __u32 word) {
@@ -282,20 +313,30 @@ INLINE __u64 *slot_of(__u64 hash) {
     return map_lookup_elem(&handshakes, &index);
 }
 
-// Whether a segment without an open socket is for the stack: it ends a closed one, begins a handshake, or completes one that began here.
-INLINE bool is_own_segment(struct __sk_buff *skb, const struct state *own, const struct packet *packet, enum socket socket) {
-    struct tcphdr tcp = {};
-    if (skb_load_bytes(skb, packet->payload_at, &tcp, sizeof(tcp)))
-        return true;
-    // A closed socket may be left of an earlier connection from the same port, and would swallow the other packets of a moved one.
-    if (socket == CLOSED && (tcp.fin || tcp.rst))
+// Whether a segment without an open socket is for the stack: it may end an earlier connection, begins a handshake, or completes one
+// that began here.
+INLINE bool is_own_segment(const struct state *own, const struct packet *packet, const struct tcphdr *tcp, enum socket socket) {
+    // Only these packets show no number that could tell whose they are.
+    if ((socket == CLOSED && (tcp->fin || tcp->rst)) || (socket == OF_OTHER_CONNECTION && !tcp->ack))
         return true;
 
-    __u64 hash = hash_handshake(own, packet, __builtin_bswap32(tcp.seq) + tcp.syn);
+    __u64 hash = hash_handshake(own, packet, __builtin_bswap32(tcp->seq) + tcp->syn);
     __u64 *slot = slot_of(hash);
-    if (slot && tcp.syn)
+    if (slot && tcp->syn)
         *slot = hash;
-    return tcp.syn || (slot && *slot == hash);
+    return tcp->syn || (slot && *slot == hash);
+}
+
+// Whether a TCP packet, or an ICMP error that quotes one, may belong to a connection of another node.
+INLINE bool is_stray(struct __sk_buff *skb, const struct state *own, const struct packet *packet, bool is_error) {
+    struct tcphdr tcp = {};
+    if (skb_load_bytes(skb, packet->payload_at, &tcp, is_error ? QUOTED_TCP_BYTES : sizeof(tcp)))
+        return false;
+    enum socket socket = tcp.syn ? NONE : socket_of(skb, packet, is_error ? tcp.seq : tcp.ack_seq);
+    // Nearly all packets have an open socket, so the slower lookup of `kind_of` comes last.
+    if (socket == OPEN || kind_of(packet) != OF_ANYCAST_CONNECTION)
+        return false;
+    return is_error || !is_own_segment(own, packet, &tcp, socket);
 }
 
 INLINE int filter(struct __sk_buff *skb, __u32 ip_at) {
@@ -311,19 +352,13 @@ INLINE int filter(struct __sk_buff *skb, __u32 ip_at) {
     if (!own)
         return TC_ACT_UNSPEC;
 
-    // Nearly all packets have an open socket, so the slower lookup of `kind_of` comes last.
     if (own->has_bans && is_banned(packet.source) && kind_of(&packet) != OTHER && ktime_get_ns() < own->lease_end_ns) {
         __u64 *count = first_of(&banned_packets);
         if (count)
             *count += 1;
         return TC_ACT_SHOT;
     }
-    if (packet.destination.protocol != IPPROTO_TCP)
-        return TC_ACT_UNSPEC;
-    enum socket socket = socket_of(skb, &packet);
-    if (socket == OPEN || kind_of(&packet) != OF_ANYCAST_CONNECTION)
-        return TC_ACT_UNSPEC;
-    if (!is_error && is_own_segment(skb, own, &packet, socket))
+    if (packet.destination.protocol != IPPROTO_TCP || !is_stray(skb, own, &packet, is_error))
         return TC_ACT_UNSPEC;
     return ktime_get_ns() < own->lease_end_ns ? redirect(own->device, 0) : TC_ACT_UNSPEC;
 }

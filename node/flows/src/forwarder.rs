@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     Flows, Node, Parts, Port,
-    message::{FLOWS_PER_QUESTION, Message, Pieces},
-    own_connections::OwnConnections,
+    message::{Claims, FLOWS_PER_QUESTION, Message, Pieces},
+    own_connections::{Found, OwnConnections},
     packet::Flow,
     peers::{PING_EVERY, Peer, Peers, Tag},
     quic::OwnPort,
@@ -165,12 +165,12 @@ impl Forwarder {
     fn handle(&mut self, sender: Tag, message: Message, now: Instant) {
         let counters = &self.flows.0.counters;
         match message {
-            Message::Question { number, reply_to, flows } => match self.owned_of(&flows) {
-                Ok(owned) => drop(self.flows.send(sender, reply_to, &Message::Answer { number, owned })),
+            Message::Question { number, reply_to, flows } => match self.claims_of(&flows) {
+                Ok(claims) => drop(self.flows.send(sender, reply_to, &Message::Answer { number, claims })),
                 // The other node asks again.
                 Err(error) => tracing::debug!(%error, "the kernel's connections cannot be looked up"),
             },
-            Message::Answer { number, owned } => self.search.add_answer(sender, number, owned, now),
+            Message::Answer { number, claims } => self.search.add_answer(sender, number, claims, now),
             Message::Ping { reply_to } => drop(self.flows.send(sender, reply_to, &Message::Pong)),
             // Any message shows that its sender runs.
             Message::Pong => {}
@@ -202,15 +202,20 @@ impl Forwarder {
         }
     }
 
-    /// One bit for each of the connections that this node has, and can take packets for.
-    fn owned_of(&self, flows: &[Flow]) -> io::Result<u32> {
-        let mut owned = 0;
+    fn claims_of(&self, flows: &[Flow]) -> io::Result<Claims> {
+        let mut claims = Claims::default();
+        // Without a device, this node could not take their packets.
+        if self.device.is_none() {
+            return Ok(claims);
+        }
         for (place, flow) in flows.iter().take(FLOWS_PER_QUESTION).enumerate() {
-            if self.device.is_some() && self.own_connections.contains(*flow)? {
-                owned |= 1 << place;
+            match self.own_connections.find(*flow)? {
+                Some(Found::Open) => claims.open |= 1 << place,
+                Some(Found::Closing) => claims.closing |= 1 << place,
+                None => {}
             }
         }
-        Ok(owned)
+        Ok(claims)
     }
 
     fn act(&self, action: Action) {

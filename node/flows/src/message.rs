@@ -29,6 +29,14 @@ const PIECE_BYTES: usize = DATAGRAM_BYTES_MAX - SEAL_BYTES - 24;
 const UNFINISHED_MAX: usize = 64;
 const CODEC: Codec<{ 1 << 20 }> = Codec { version: 1, bytes_max: 128 << 10, trailing: Trailing::Skipped };
 
+/// The connections that a node has. Each bit stands for one of the question, the lowest for the first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Claims {
+    pub open: u32,
+    /// The node has closed these, and may have bytes left to send.
+    pub closing: u32,
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Message {
     /// Asks which of these connections the recipient has. A node that has just started may not know the sender's address.
@@ -37,10 +45,9 @@ pub(crate) enum Message {
         reply_to: SocketAddr,
         flows: Vec<Flow>,
     },
-    /// Each bit of `owned` stands for a connection of the question, the lowest for the first.
     Answer {
         number: u32,
-        owned: u32,
+        claims: Claims,
     },
     /// An IP packet for a TCP connection of the recipient.
     Tcp(Bytes),
@@ -214,7 +221,7 @@ mod tests {
         let bytes = Bytes::from_static(b"bytes");
         let messages = [
             Message::Question { number: 7, reply_to: service, flows: vec![Flow { client, service }] },
-            Message::Answer { number: 7, owned: 1 },
+            Message::Answer { number: 7, claims: Claims { open: 1, closing: 2 } },
             Message::Tcp(bytes.clone()),
             Message::Quic { client, service, datagram: bytes.clone() },
             Message::Piece(Piece { message: 7, index: 1, count: 2, bytes }),

@@ -13,11 +13,22 @@ use socket2::{Socket, Type};
 use crate::packet::Flow;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const TCP_FIN_WAIT1: u8 = 4;
+const TCP_FIN_WAIT2: u8 = 5;
 const TCP_TIME_WAIT: u8 = 6;
+const TCP_LAST_ACK: u8 = 9;
 const TCP_LISTEN: u8 = 10;
+const TCP_CLOSING: u8 = 11;
 /// The lengths of `struct nlmsghdr`, and of that with `struct inet_diag_req_v2`.
 const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: usize = 72;
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Found {
+    Open,
+    /// This side has closed it, and may have bytes left to send. A killed process leaves its connections so, for minutes.
+    Closing,
+}
 
 pub(crate) struct OwnConnections(Socket);
 
@@ -27,14 +38,20 @@ impl OwnConnections {
         Socket::new(AF_NETLINK.into(), kind, Some(NETLINK_SOCK_DIAG.into())).map(Self)
     }
 
-    pub fn contains(&self, flow: Flow) -> io::Result<bool> {
+    pub fn find(&self, flow: Flow) -> io::Result<Option<Found>> {
         // The kernel has queued its reply when this returns.
         self.0.send(&request(flow))?;
         let mut reply = [0; HEADER_BYTES + 2];
         (&self.0).read_exact(&mut reply)?;
-        let is_found = u16::from_ne_bytes([reply[4], reply[5]]) == SOCK_DIAG_BY_FAMILY;
-        // Without the connection, the kernel finds the listener of its port, or the rest of an earlier one from the same port.
-        Ok(is_found && !matches!(reply[HEADER_BYTES + 1], TCP_LISTEN | TCP_TIME_WAIT))
+        if u16::from_ne_bytes([reply[4], reply[5]]) != SOCK_DIAG_BY_FAMILY {
+            return Ok(None);
+        }
+        Ok(match reply[HEADER_BYTES + 1] {
+            // Without the connection, the kernel finds the listener of its port, or the rest of an earlier one from the same port.
+            TCP_LISTEN | TCP_TIME_WAIT => None,
+            TCP_FIN_WAIT1 | TCP_FIN_WAIT2 | TCP_LAST_ACK | TCP_CLOSING => Some(Found::Closing),
+            _ => Some(Found::Open),
+        })
     }
 }
 
@@ -79,8 +96,12 @@ mod tests {
         let client = stream.local_addr().unwrap();
         let stranger = SocketAddr::from(([127, 0, 0, 2], client.port()));
 
-        assert!(own.contains(Flow { client, service }).unwrap());
-        assert!(!own.contains(Flow { client: stranger, service }).unwrap());
-        assert!(!own.contains(Flow { client, service: stranger }).unwrap());
+        assert_eq!(own.find(Flow { client, service }).unwrap(), Some(Found::Open));
+        assert_eq!(own.find(Flow { client: stranger, service }).unwrap(), None);
+        assert_eq!(own.find(Flow { client, service: stranger }).unwrap(), None);
+
+        let (accepted, _) = listener.accept().unwrap();
+        accepted.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(own.find(Flow { client, service }).unwrap(), Some(Found::Closing));
     }
 }

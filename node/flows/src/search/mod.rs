@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use self::{budget::Budget, question::Question};
 use crate::{
-    message::FLOWS_PER_QUESTION,
+    message::{Claims, FLOWS_PER_QUESTION},
     packet::Flow,
     peers::{Peers, Tag},
 };
@@ -146,12 +146,18 @@ impl Search {
         }
     }
 
-    pub fn add_answer(&mut self, from: Tag, number: u32, owned: u32, now: Instant) {
+    pub fn add_answer(&mut self, from: Tag, number: u32, claims: Claims, now: Instant) {
         let Some(question) = self.questions.get_mut(&number) else { return };
-        for flow in question.take_answer(from, owned, now) {
+        let overruled = question.select(claims.open & question.only_closing);
+        for flow in question.take_answer(from, claims, now) {
             self.claims.insert(from, now);
             let held = self.settle(flow, Some(State::Owned { owner: from, used: now }));
             self.actions.extend(held.into_iter().map(|packet| Action::Pass { to: from, packet }));
+        }
+        for flow in overruled {
+            if let Some(State::Owned { owner, .. }) = self.flows.get_mut(&flow) {
+                *owner = from;
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use starling_proto::Backoff;
 
 use crate::{
+    message::Claims,
     packet::Flow,
     peers::{Peers, Tag},
 };
@@ -35,6 +36,9 @@ pub(super) struct Question {
     pub flows: Vec<Flow>,
     /// One bit for each connection that has no owner yet.
     pub unowned: u32,
+    /// One bit for each connection whose owner has closed it. That may be an earlier connection from the same port, so a node that has
+    /// it open overrules that owner.
+    pub only_closing: u32,
     pub spent_bytes: usize,
     pub awaited: Vec<Awaited>,
 }
@@ -59,7 +63,13 @@ impl Question {
                 since: now,
             }
         });
-        Self { unowned: (1 << flows.len()) - 1, flows, spent_bytes: 0, awaited: awaited.collect() }
+        Self {
+            unowned: (1 << flows.len()) - 1,
+            only_closing: 0,
+            flows,
+            spent_bytes: 0,
+            awaited: awaited.collect(),
+        }
     }
 
     /// What asking one node costs.
@@ -69,16 +79,20 @@ impl Question {
     }
 
     /// Returns the connections that this answer is the first to claim.
-    pub fn take_answer(&mut self, from: Tag, owned: u32, now: Instant) -> Vec<Flow> {
+    pub fn take_answer(&mut self, from: Tag, claims: Claims, now: Instant) -> Vec<Flow> {
         self.awaited.retain(|one| one.node != from);
-        if self.awaited.iter().all(|one| one.times_asked == 0) {
+        let first_claims = (claims.open | claims.closing) & self.unowned;
+        self.unowned &= !first_claims;
+        self.only_closing = (self.only_closing | first_claims) & !claims.open;
+        if self.unowned == 0 {
+            // A doubt is not worth a question to every node of a large mesh.
+            self.awaited.retain(|one| one.times_asked > 0);
+        } else if self.awaited.iter().all(|one| one.times_asked == 0) {
             for one in &mut self.awaited {
                 one.due = now;
             }
         }
-        let claimed = self.select(owned & self.unowned);
-        self.unowned &= !owned;
-        claimed
+        self.select(first_claims)
     }
 
     pub fn select(&self, bits: u32) -> Vec<Flow> {
@@ -91,7 +105,8 @@ impl Question {
     }
 
     pub fn is_over(&self, peers: &Peers, now: Instant) -> bool {
-        self.unowned == 0 || self.awaited.iter().all(|one| now - one.since >= one.patience(peers).timeout)
+        self.unowned | self.only_closing == 0
+            || self.awaited.iter().all(|one| now - one.since >= one.patience(peers).timeout)
     }
 
     /// Whether the budget has allowed enough questions to each node that has not answered.

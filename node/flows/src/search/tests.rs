@@ -34,13 +34,16 @@ struct Mesh {
     peers: Peers,
     now: Instant,
     owners: HashMap<Flow, Tag>,
+    /// The nodes that have a closing socket with these addresses and ports.
+    closing: HashMap<Flow, Tag>,
     silent: HashSet<Tag>,
     round_trip: Duration,
     loss: f64,
     chance: StdRng,
-    answers: VecDeque<(Instant, Tag, u32, u32)>,
+    answers: VecDeque<(Instant, Tag, u32, Claims)>,
     /// The packets by what became of them, as the numbers of their connections.
     passed: Vec<u32>,
+    passed_to_closing: Vec<u32>,
     returned: Vec<u32>,
     dropped: usize,
     asked: HashSet<Tag>,
@@ -57,12 +60,14 @@ impl Mesh {
             peers: Peers::default().renewed((0..nodes).map(node).collect(), now),
             now,
             owners: HashMap::new(),
+            closing: HashMap::new(),
             silent: HashSet::new(),
             round_trip: Duration::from_millis(30),
             loss: 0.0,
             chance: StdRng::seed_from_u64(7),
             answers: VecDeque::new(),
             passed: Vec::new(),
+            passed_to_closing: Vec::new(),
             returned: Vec::new(),
             dropped: 0,
             asked: HashSet::new(),
@@ -84,8 +89,9 @@ impl Mesh {
         let end = self.now + time;
         while self.now < end {
             self.now += STEP_EVERY;
-            while let Some((_, from, number, owned)) = self.answers.pop_front_if(|(at, ..)| *at <= self.now) {
-                self.search.add_answer(from, number, owned, self.now);
+            while let Some((_, from, number, claims)) = self.answers.pop_front_if(|(at, ..)| *at <= self.now)
+            {
+                self.search.add_answer(from, number, claims, self.now);
             }
             self.search.step(&self.peers, self.now);
             for action in self.search.take_actions() {
@@ -99,8 +105,12 @@ impl Mesh {
         match action {
             Action::Pass { to, packet } => {
                 let number = number_of(packet);
-                assert_eq!(self.owners.get(&flow(number)), Some(&to));
-                self.passed.push(number);
+                if self.owners.get(&flow(number)) == Some(&to) {
+                    self.passed.push(number);
+                } else {
+                    assert_eq!(self.closing.get(&flow(number)), Some(&to));
+                    self.passed_to_closing.push(number);
+                }
             }
             Action::Return(packet) => self.returned.push(number_of(packet)),
             Action::Dropped(count) => self.dropped += count,
@@ -108,12 +118,38 @@ impl Mesh {
                 self.search_bytes += bytes;
                 self.asked.insert(to);
                 if !self.silent.contains(&to) && !self.chance.random_bool(self.loss) {
-                    let bits = flows.iter().rev().map(|flow| u32::from(self.owners.get(flow) == Some(&to)));
-                    let owned = bits.fold(0, |owned, bit| owned << 1 | bit);
-                    self.answers.push_back((self.now + self.round_trip, to, number, owned));
+                    let bits_of = |nodes: &HashMap<Flow, Tag>| {
+                        let bits = flows.iter().rev().map(|flow| u32::from(nodes.get(flow) == Some(&to)));
+                        bits.fold(0, |all, bit| all << 1 | bit)
+                    };
+                    let claims = Claims { open: bits_of(&self.owners), closing: bits_of(&self.closing) };
+                    self.answers.push_back((self.now + self.round_trip, to, number, claims));
                 }
             }
         }
+    }
+}
+
+#[test]
+fn a_closing_socket_gets_its_packets_unless_another_node_has_the_connection_open() {
+    for (closing, owner) in [(0, 1), (1, 0)] {
+        let mut mesh = Mesh::of(3);
+        mesh.closing.extend([(flow(1), tag(closing)), (flow(2), tag(closing))]);
+        mesh.owners.insert(flow(1), tag(owner));
+        mesh.receive(1);
+        mesh.receive(2);
+        // The answers arrive in separate steps.
+        mesh.run(STEP_EVERY);
+        let first = mesh.answers.iter().position(|(_, from, ..)| *from == tag(0)).unwrap();
+        mesh.answers.swap(0, first);
+        mesh.answers.iter_mut().skip(1).for_each(|(at, ..)| *at += 5 * STEP_EVERY);
+        mesh.run(Duration::from_millis(150));
+        assert!(mesh.passed_to_closing.contains(&2) && !mesh.search.is_searching());
+
+        mesh.passed.clear();
+        mesh.receive(1);
+        mesh.run(STEP_EVERY);
+        assert_eq!(mesh.passed, [1], "the socket of node {closing} is closing");
     }
 }
 

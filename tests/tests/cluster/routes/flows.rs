@@ -12,7 +12,7 @@ use std::{
 
 use socket2::{Domain, SockAddr, Socket, Type};
 use starling_testbed::net::{Place, inside};
-use starling_tests::{Cluster, H3Client, Reply, TestCa, binary, netns::Net, require};
+use starling_tests::{Cluster, H3Client, RawConn, Reply, TestCa, binary, netns::Net, require};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::*;
@@ -95,9 +95,22 @@ impl Anycast {
         self.net.route(service(0).ip(), self.place(node).address);
     }
 
-    /// The node's filter follows its addresses a moment later. It has done so once it takes a packet of no connection.
+    async fn connect_from_port(&self, port: u16) -> RawConn {
+        let tcp = until("the client's port is free", async || {
+            let socket = inside(&self.client.namespace, TcpSocket::new_v4).unwrap().unwrap();
+            socket.bind((self.client.address, port).into()).map_err(|error| error.to_string())?;
+            Ok(socket.connect(service(443)).await.unwrap())
+        });
+        self.ca.secure(tcp.await, HOST, "http/1.1").await.unwrap()
+    }
+
     async fn add_service_address(&self, node: &str) {
         run_in(&self.place(node), &format!("ip address add {SERVICE}/32 dev lo")).await;
+        self.wait_for_filter(node).await;
+    }
+
+    /// The node's filter follows its addresses a moment later. It has done so once it takes a packet of no connection.
+    async fn wait_for_filter(&self, node: &str) {
         self.route_to(node);
         until("the filter takes stray packets", async || {
             self.send_stray_packet();
@@ -161,40 +174,84 @@ async fn connections_stay_with_their_node_until_it_is_killed() {
     assert_eq!(quic.quic().closed().await, quinn::ConnectionError::Reset);
 }
 
+/// How a connection ends, and leaves a socket at its node.
+#[derive(Clone, Copy, Debug)]
+enum Ending {
+    /// The side that closes first keeps its socket for a minute.
+    NodeCloses,
+    ClientLeavesUnheard,
+    /// The kernel repeats its FIN, which the client no longer answers.
+    NodeIsKilled,
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_moves_to_a_node_that_has_closed_an_earlier_one_from_its_port() {
-    let anycast = Anycast::start(true).await;
+async fn a_connection_moves_to_a_node_that_has_the_socket_of_an_earlier_one_from_its_port() {
+    let mut anycast = Anycast::start(true).await;
     for node in ["lon-1", "lon-2"] {
         anycast.add_service_address(node).await;
     }
-    let connect = async || {
-        let tcp = until("the client's port is free", async || {
-            let socket = inside(&anycast.client.namespace, TcpSocket::new_v4).unwrap().unwrap();
-            socket.bind((anycast.client.address, 40_000).into()).map_err(|error| error.to_string())?;
-            Ok(socket.connect(service(443)).await.unwrap())
-        });
-        anycast.ca.secure(tcp.await, HOST, "http/1.1").await.unwrap()
-    };
-    let mut earlier = connect().await;
-    earlier.write(Request::get("/").header("connection", "close").encode(HOST)).await.unwrap();
-    // The side that closes first keeps the socket in TIME_WAIT.
-    until("the node has closed", async || {
-        let closed = run_in(&anycast.client, "ss -Htn state close-wait").await;
-        if closed.is_empty() { Err(closed) } else { Ok(()) }
-    })
-    .await;
-    assert_eq!(earlier.read_to_close(1 << 20).await.statuses(), [200]);
-    drop(earlier);
-    until("the socket waits", async || {
-        let waiting = run_in(&anycast.place("lon-2"), "ss -Htn state time-wait sport = 443").await;
-        if waiting.is_empty() { Err(waiting) } else { Ok(()) }
-    })
-    .await;
+    let earlier_node = anycast.place("lon-2");
+    for (port, ending, state) in [
+        (40_000, Ending::NodeCloses, "time-wait"),
+        (40_001, Ending::ClientLeavesUnheard, "established"),
+        (40_002, Ending::NodeIsKilled, "fin-wait-1"),
+    ] {
+        anycast.route_to("lon-2");
+        let mut earlier = anycast.connect_from_port(port).await;
+        if let Ending::NodeCloses = ending {
+            earlier.write(Request::get("/").header("connection", "close").encode(HOST)).await.unwrap();
+            wait_for_socket(&anycast.client, "close-wait").await;
+            assert_eq!(earlier.read_to_close(1 << 20).await.statuses(), [200]);
+            drop(earlier);
+        } else {
+            earlier.send(&Request::get("/")).await.unwrap().expect_status(200);
+            // With an unread response, the client's socket sends one reset and ends at once.
+            earlier.write(Request::get("/").encode(HOST)).await.unwrap();
+            until("the response has arrived", async || {
+                let sockets =
+                    run_in(&anycast.client, &format!("ss -Htn state established sport = {port}")).await;
+                if sockets.starts_with('0') { Err(sockets) } else { Ok(()) }
+            })
+            .await;
+            wait_until_acknowledged(&earlier_node, port).await;
+            run_in(&anycast.client, &format!("ip route add blackhole {SERVICE}")).await;
+            drop(earlier);
+            if let Ending::NodeIsKilled = ending {
+                anycast.mesh.kill9("lon-2").await;
+            }
+            anycast.route_to("lon-1");
+            run_in(&anycast.client, &format!("ip route del blackhole {SERVICE}")).await;
+        }
+        wait_for_socket(&earlier_node, &format!("{state} dport = {port}")).await;
 
-    anycast.route_to("lon-1");
-    let mut later = connect().await;
-    anycast.route_to("lon-2");
-    later.send(&Request::get("/")).await.unwrap().expect_status(200);
+        anycast.route_to("lon-1");
+        let mut later = anycast.connect_from_port(port).await;
+        if let Ending::NodeIsKilled = ending {
+            anycast.mesh.launch("lon-2").await;
+            anycast.mesh.settled().await;
+            anycast.wait_for_filter("lon-2").await;
+        }
+        anycast.route_to("lon-2");
+        let response = later.send(&Request::get("/")).await;
+        response.unwrap_or_else(|error| panic!("after {ending:?}: {error}")).expect_status(200);
+    }
+}
+
+async fn wait_for_socket(place: &Place, state: &str) {
+    until(&format!("a socket is {state}"), async || {
+        let sockets = run_in(place, &format!("ss -Htn state {state}")).await;
+        if sockets.is_empty() { Err(sockets) } else { Ok(()) }
+    })
+    .await;
+}
+
+/// A node would send its unacknowledged bytes again, and get a reset for them.
+async fn wait_until_acknowledged(node: &Place, client_port: u16) {
+    until("the client has acknowledged everything", async || {
+        let socket = run_in(node, &format!("ss -Htn state established dport = {client_port}")).await;
+        if socket.split_whitespace().nth(1) == Some("0") { Ok(()) } else { Err(socket) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
