@@ -35,6 +35,8 @@ const NEIGHBOURS: usize = 100;
 const LIST: &str = "banned";
 const BAN_TIMEOUT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(100);
+const QUIET: Duration = Duration::from_secs(1);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(30);
 const SYN_COOKIES: &str = "ipv4/tcp_syncookies";
 
 /// The PoP under the flood, and the provider that it comes from.
@@ -109,6 +111,7 @@ impl Flooded<'_> {
             source: number as u16,
             flags: if number.is_multiple_of(2) { SYN } else { ACK },
         };
+        self.await_quiet().await?;
         let cookies_before = self.cookies_accepted()?;
         let Sent { trial, bytes, lasted, counts } = self.send((0..SEGMENTS).map(segment).collect()).await?;
         let cookies = self.cookies_accepted()? - cookies_before;
@@ -136,6 +139,33 @@ impl Flooded<'_> {
             report.problems.push(format!("{what}: its {bytes} bytes became {passed_bytes} between nodes"));
         }
         Ok(())
+    }
+
+    /// A node pings another for some seconds after it has passed a packet there, as a restart makes it do.
+    async fn await_quiet(&self) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            self.start_counters()?;
+            sleep(QUIET).await;
+            let passed_bytes = self.read_counters()?.passed_bytes;
+            if passed_bytes == 0 {
+                return Ok(());
+            }
+            ensure!(
+                began.elapsed() < QUIET_TIMEOUT,
+                "without a flood, nodes still pass {passed_bytes} bytes in {QUIET:?}"
+            );
+        }
+    }
+
+    fn start_counters(&self) -> Result<()> {
+        let families = self.fixture.anycast().vip_of_each_family();
+        let crowds: Vec<_> = families.into_iter().map(|vip| self.provider.crowd_of(vip)).collect();
+        self.namespaces.iter().try_for_each(|namespace| counters::start(namespace, &crowds))
+    }
+
+    fn read_counters(&self) -> Result<Counts> {
+        self.namespaces.iter().map(|namespace| counters::read(namespace)).sum()
     }
 
     /// Bans addresses, and lets each of them and some of their neighbours begin a connection.
@@ -200,10 +230,7 @@ impl Flooded<'_> {
 
     /// Sends segments while the clients are observed, and counts packets at all nodes.
     async fn send(&self, segments: Vec<Segment>) -> Result<Sent> {
-        let families = self.fixture.anycast().vip_of_each_family();
-        let crowds: Vec<_> = families.into_iter().map(|vip| self.provider.crowd_of(vip)).collect();
-        self.namespaces.iter().try_for_each(|namespace| counters::start(namespace, &crowds))?;
-
+        self.start_counters()?;
         let (mut bytes, mut lasted) = (0, Duration::ZERO);
         let sending = async {
             let began = Instant::now();
@@ -212,8 +239,7 @@ impl Flooded<'_> {
             Ok(())
         };
         let trial = self.fixture.watch(&[], None, AGREED, sending).await?;
-        let counts = self.namespaces.iter().map(|namespace| counters::read(namespace)).sum::<Result<_>>()?;
-        Ok(Sent { trial, bytes, lasted, counts })
+        Ok(Sent { trial, bytes, lasted, counts: self.read_counters()? })
     }
 
     fn cookies_accepted(&self) -> Result<u64> {
