@@ -13,7 +13,7 @@ use starling_proto::{
         Subject, Version, Versions,
     },
 };
-use tokio::sync::watch;
+use tokio::sync::{OwnedMutexGuard, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::{
@@ -89,13 +89,16 @@ impl Logs {
     }
 
     pub async fn merge_catalog(&self, encoded: Vec<ServiceChange>) -> Result<Vec<String>, StoreError> {
+        let encoded = Arc::new(encoded);
         let merge = move |purges: &Purges, index: Option<&dyn LogIndex>| {
             let before = purges.catalog().borrow().clone();
             purges.edit_catalog(index, |catalog| catalog.merge(&encoded))?;
             let after = purges.catalog().borrow().clone();
             Ok(after.changed_records(&before, Record::BUCKET).into_iter().map(str::to_owned).collect())
         };
-        self.step_or_in_memory(merge).await
+        let on_disk = merge.clone();
+        let on_disk = self.step(move |purges, index| on_disk(purges, Some(index)));
+        self.or_in_memory(on_disk, move |purges| merge(purges, None)).await
     }
 
     pub fn is_stalled(&self) -> bool {
@@ -111,14 +114,28 @@ impl Logs {
     }
 
     pub async fn apply(&self, batch: Batch) -> Result<bool, StoreError> {
-        self.step_or_in_memory(move |purges, index| purges.apply(index, &batch)).await
+        let batch = Arc::new(batch);
+        let on_disk = self.apply_on_disk(Arc::clone(&batch));
+        self.or_in_memory(on_disk, move |purges| purges.apply(None, &batch)).await
     }
 
     pub async fn apply_at_length(&self, batch: Batch) -> Result<bool, StoreError> {
         if self.may_pass_disk_by() {
             return self.apply(batch).await;
         }
-        self.step(move |purges, index| purges.apply(Some(index), &batch)).await
+        self.apply_on_disk(Arc::new(batch)).await
+    }
+
+    /// Most entries arrive twice, by Raft and by a push. The second copy does not wait for the disk.
+    async fn apply_on_disk(&self, batch: Arc<Batch>) -> Result<bool, StoreError> {
+        if self.0.purges.has_applied(&batch) {
+            return Ok(false);
+        }
+        let turn = self.0.writing.clone().lock_owned().await;
+        if self.0.purges.has_applied(&batch) {
+            return Ok(false);
+        }
+        self.step_in(turn, move |purges, index| purges.apply(Some(index), &batch)).await
     }
 
     pub async fn missing(&self, there: Stamp) -> Result<Vec<Batch>, StoreError> {
@@ -185,17 +202,14 @@ impl Logs {
         self.0.purges.is_replica.load(Relaxed) && !has_bug(InjectedBug::HungDisksAreAwaited)
     }
 
-    /// A replica makes the change in memory if its disk stalls, so `work` may run twice.
-    async fn step_or_in_memory<T: Send + 'static>(
+    /// A replica makes the change in memory if its disk stalls, so it may be made twice.
+    async fn or_in_memory<T: Send + 'static>(
         &self,
-        work: impl Fn(&Purges, Option<&dyn LogIndex>) -> Result<T, StoreError> + Send + Sync + 'static,
+        on_disk: impl Future<Output = Result<T, StoreError>>,
+        in_memory: impl FnOnce(&Purges) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let work = Arc::new(work);
-        let on_disk = work.clone();
-        match self.unless_stalled(self.step(move |purges, index| on_disk(purges, Some(index)))).await {
-            Err(StoreError::Stalled) if self.may_pass_disk_by() => {
-                self.in_memory(move |purges| work(purges, None)).await?
-            }
+        match self.unless_stalled(on_disk).await {
+            Err(StoreError::Stalled) if self.may_pass_disk_by() => self.in_memory(in_memory).await?,
             done => done,
         }
     }
@@ -213,7 +227,14 @@ impl Logs {
         &self,
         work: impl FnOnce(&Purges, &dyn LogIndex) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let turn = self.0.writing.clone().lock_owned().await;
+        self.step_in(self.0.writing.clone().lock_owned().await, work).await
+    }
+
+    async fn step_in<T: Send + 'static>(
+        &self,
+        turn: OwnedMutexGuard<()>,
+        work: impl FnOnce(&Purges, &dyn LogIndex) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
         let tiers = self.0.tiers.clone();
         let work = self.monitored(move |purges, index| {
             let _turn = turn;

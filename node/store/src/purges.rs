@@ -185,25 +185,12 @@ impl Purges {
     /// Without an index, it applies them in memory.
     pub fn apply(&self, index: Option<&dyn LogIndex>, batch: &Batch) -> Result<bool, StoreError> {
         let Batch { region, since, after, base, entries } = batch;
-        let mut last = after.index;
-        for entry in entries {
-            last = last.saturating_add(1);
-            if entry.region != *region || entry.version != (Version { index: last, ..*after }) {
-                return Err(StoreError::Torn { region: region.clone(), at: last });
-            }
-        }
+        end_of(batch)?;
         let mut writing = self.writing.lock();
-        let here = self.stamp().get(region);
-        let here = match here {
-            Some(here) if has_bug(InjectedBug::EpochsAreNotCompared) => {
-                Some(Version { epoch: after.epoch, ..here })
-            }
-            Some(here) if has_bug(InjectedBug::BatchesAreAppliedTwice) => Some(here.min(*after)),
-            _ => here,
-        };
-        if here.is_some_and(|here| here >= Version { index: last, ..*after }) {
+        if self.has_applied(batch) {
             return Ok(false);
         }
+        let here = self.position_for(batch);
         let known = here.filter(|here| here.epoch == after.epoch).map_or(0, |here| here.index);
         let steps_over = known < after.index && !has_bug(InjectedBug::GapsAreAppliedOver);
         let base = base.as_ref().filter(|_| steps_over);
@@ -218,6 +205,22 @@ impl Purges {
             &Advance { region, after, base, entries: &entries[new..], begins: false },
         )?;
         Ok(true)
+    }
+
+    /// Whether the batch holds nothing new.
+    pub fn has_applied(&self, batch: &Batch) -> bool {
+        end_of(batch).is_ok_and(|end| self.position_for(batch) >= Some(end))
+    }
+
+    /// The position of the batch's log here.
+    fn position_for(&self, Batch { region, after, .. }: &Batch) -> Option<Version> {
+        match self.stamp().get(region)? {
+            here if has_bug(InjectedBug::EpochsAreNotCompared) => {
+                Some(Version { epoch: after.epoch, ..here })
+            }
+            here if has_bug(InjectedBug::BatchesAreAppliedTwice) => Some(here.min(*after)),
+            here => Some(here),
+        }
     }
 
     /// The entries that `there` lacks, up to the batch limits, with at most one base.
@@ -513,6 +516,18 @@ fn shorten(entries: &mut Vec<Entry>, text_bytes: usize) {
     });
     let fitting = fitting.count().max(1);
     entries.truncate(fitting);
+}
+
+/// The position after a batch, unless its entries do not follow each other.
+fn end_of(Batch { region, after, entries, .. }: &Batch) -> Result<Version, StoreError> {
+    let mut end = *after;
+    for entry in entries {
+        end.index = end.index.saturating_add(1);
+        if entry.region != *region || entry.version != end {
+            return Err(StoreError::Torn { region: region.clone(), at: end.index });
+        }
+    }
+    Ok(end)
 }
 
 /// The version after which a node at `there` lacks entries; `None` if it has reached `here`.
