@@ -8,8 +8,11 @@
 //! - Three voters become one only if one is removed, or if one that stops would take the quorum along.
 //! - A majority of the new voters is alive.
 
+mod nearest;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::nearest::{Distances, NEGLIGIBLE_ROUND_TRIP, nearer_leader};
 use crate::NodeId;
 
 /// The last node waits this long before it takes the only vote. If the whole region is stopping, three voters stay, and

@@ -54,6 +54,8 @@ pub enum InjectedBug {
     TokensAreAlwaysTrusted,
     AuthorsAreNotChecked,
     NoticesGoOnlyDirectly,
+    FarLeadersStay,
+    DeposedLeadersDeclareLoss,
 }
 
 /// Code that few runs reach. A simulation counts them, since it proves nothing about code that it misses.
@@ -75,6 +77,7 @@ pub enum RareBranch {
     PopAcknowledgedAsWhole,
     PulledNotice,
     NoticeTookDetour,
+    NearerLeader,
 }
 
 /// The simulated process to which the running code belongs.

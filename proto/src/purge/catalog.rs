@@ -171,6 +171,14 @@ impl Catalog {
         }
     }
 
+    /// Whether it has room for any so many changes of this kind, with so much text together.
+    pub fn has_room_for_any(&self, kind: &str, changes: usize, bytes: usize) -> bool {
+        let usage = Usage::of(kind, self.tables.get(kind));
+        usage.names + changes <= Self::NAMES_MAX
+            && usage.text_bytes + bytes <= usage.text_bytes_max
+            && self.bytes() + bytes + changes * ITEM_BYTES <= Self::BYTES_MAX
+    }
+
     /// How full it is, kind by kind.
     pub fn usage(&self) -> impl Iterator<Item = Usage<'_>> {
         self.tables.iter().map(|(kind, table)| Usage::of(kind, Some(table)))

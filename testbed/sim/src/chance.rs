@@ -25,6 +25,7 @@ pub enum Purpose {
     Rushes,
     Lifetimes,
     Writes,
+    Geography,
 }
 
 pub fn generator(seed: u64, purpose: Purpose, number: u64) -> ChaCha8Rng {

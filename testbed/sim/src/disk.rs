@@ -26,6 +26,8 @@ pub enum Condition {
 #[derive(Default)]
 pub struct Disk {
     pub condition: watch::Sender<Condition>,
+    /// What each sync takes in addition while it is healthy.
+    pub sync_ms: u64,
     pub content: Mutex<Content>,
     /// The content when the mesh was last whole.
     pub copy: Mutex<Content>,
@@ -45,7 +47,7 @@ impl Disk {
         let mut condition = self.condition.subscribe();
         let sync_ms = match condition.wait_for(|now| *now != Condition::Hanging).await.map(|now| *now) {
             Ok(Condition::Slow { sync_ms }) => sync_ms,
-            _ => rand::random_range(1..=8),
+            _ => self.sync_ms + rand::random_range(1..=8),
         };
         sleep(Duration::from_millis(sync_ms)).await;
     }

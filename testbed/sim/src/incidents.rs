@@ -238,6 +238,7 @@ async fn lose_data(node: &Node, loss: Loss) {
     {
         info!("== the key is not revoked: {error}");
     }
+    world.may_have_lost_entries.store(true, Relaxed);
     *machine.disk.content.lock() =
         if loss == Loss::OldDisk { machine.disk.copy.lock().clone() } else { Default::default() };
     let fault = match loss {

@@ -136,9 +136,11 @@ impl Link {
             let peer = self.connect(to.address, Some(to.id), to.carrier).await?;
             let sent = Instant::now();
             network.count(me.process.number, peer.process.number, 1, &request);
+            network.queue(me.process.number, peer.process.number, request.len()).await;
             let work = async move { wire::encode(&answer(peer, me.id, wire::decode(&request)?).await) };
             let reply = self.exchange(peer, deadline, work).await.map_err(violation)?;
             network.count(peer.process.number, me.process.number, 0, &reply);
+            network.queue(peer.process.number, me.process.number, reply.len()).await;
             Ok((wire::decode(&reply).map_err(violation)?, sent.elapsed()))
         };
         match timeout_at(deadline, exchange).await.unwrap_or(Err(AskErrorKind::Silent)) {

@@ -5,6 +5,7 @@ mod chance;
 mod clients;
 mod disk;
 mod edge;
+mod geography;
 mod incidents;
 mod lifetimes;
 mod link;
@@ -52,6 +53,8 @@ const BUGS: &[InjectedBug] = &[
     InjectedBug::TokensAreAlwaysTrusted,
     InjectedBug::AuthorsAreNotChecked,
     InjectedBug::NoticesGoOnlyDirectly,
+    InjectedBug::FarLeadersStay,
+    InjectedBug::DeposedLeadersDeclareLoss,
 ];
 /// A run that takes longer for each of its nodes is in a loop in which no simulated time passes.
 const REAL_TIME_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! The paths between machines: their delays, loss and cuts, in each direction.
+//! The paths between machines: their delays, capacity, loss and cuts, in each direction.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -6,12 +6,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::plan::Site;
+use crate::plan::{Plan, Site};
 
 /// A lost packet is sent again after this time.
 const RETRANSMIT_MS: u64 = 200;
+const JITTER_MS_MAX: i64 = 25;
 /// A connection, with its handshake, may take this long.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -30,6 +31,9 @@ pub struct Path {
     pub firewalls: i64,
     pub delay_ms: i64,
     pub loss_percent: i64,
+    bytes_per_ms: Option<u64>,
+    /// When it will have carried the calls that wait for it.
+    free_at: Option<Instant>,
 }
 
 /// What a node has sent and received, without the bytes of TLS and below.
@@ -42,14 +46,18 @@ pub struct Traffic {
 }
 
 impl Network {
-    pub fn new(sites: &[Site]) -> Self {
+    pub fn new(Plan { sites, geography, .. }: &Plan) -> Self {
         let path = |from: &Site, to: &Site| {
-            let delay_ms = match (from.pop == to.pop, from.region == to.region) {
-                (true, _) => 1,
-                (false, true) => 8,
-                (false, false) => 50,
-            };
-            Path { delay_ms, ..Path::default() }
+            let near =
+                Path { delay_ms: geography.round_trip_ms(from, to).cast_signed() / 2, ..Path::default() };
+            match from.pop == to.pop {
+                true => near,
+                false => Path {
+                    loss_percent: geography.loss_percent.into(),
+                    bytes_per_ms: geography.bytes_per_ms,
+                    ..near
+                },
+            }
         };
         let paths = sites.iter().map(|from| sites.iter().map(|to| path(from, to)).collect()).collect();
         Self {
@@ -76,7 +84,7 @@ impl Network {
     /// The time that a message takes now, or `None` if the path is cut.
     pub fn delay(&self, from: usize, to: usize) -> Option<Duration> {
         let Path { cuts, delay_ms, loss_percent, .. } = self.paths.lock()[from][to];
-        let mut delay_ms = rand::random_range(delay_ms..=delay_ms * 5 / 4) as u64;
+        let mut delay_ms = rand::random_range(delay_ms..=delay_ms + (delay_ms / 4).min(JITTER_MS_MAX)) as u64;
         while loss_percent > 0 && rand::random_range(0..100) < loss_percent {
             delay_ms += RETRANSMIT_MS;
         }
@@ -95,6 +103,17 @@ impl Network {
             sleep(pause).await;
             pause *= 2;
         }
+    }
+
+    /// Waits until the path has had room for these bytes. It carries them even if their sender gives up.
+    pub async fn queue(&self, from: usize, to: usize, bytes: usize) {
+        let free_at = {
+            let path = &mut self.paths.lock()[from][to];
+            let Some(bytes_per_ms) = path.bytes_per_ms else { return };
+            let begins = path.free_at.unwrap_or_else(Instant::now).max(Instant::now());
+            *path.free_at.insert(begins + Duration::from_micros(bytes as u64 * 1_000 / bytes_per_ms))
+        };
+        sleep_until(free_at).await;
     }
 
     pub fn count(&self, from: usize, to: usize, calls: u64, message: &[u8]) {

@@ -8,6 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::{
     chance::{Purpose, generator},
     disk::Condition,
+    geography::Geography,
 };
 
 /// A seed draws up to three of them.
@@ -23,6 +24,7 @@ const AFTERMATH_MS: u64 = 4_000;
 pub struct Plan {
     pub seed: u64,
     pub sites: Vec<Site>,
+    pub geography: Geography,
     pub limits: Limits,
     /// The size of each PoP that runs no code.
     pub replayed: Vec<usize>,
@@ -165,14 +167,15 @@ impl Plan {
             log_entries_max: one_of(rng, &[4, 50, 200_000]),
             selectors_max: one_of(rng, &[6, 2_000_000, 2_000_000]),
         };
-        let mut plan = Self { seed, sites, limits, replayed: Vec::new(), rounds: Vec::new() };
+        let geography = Geography::draw(&mut generator(seed, Purpose::Geography, 0), &sites);
+        let mut plan = Self { seed, sites, geography, limits, replayed: Vec::new(), rounds: Vec::new() };
         while plan.rounds.iter().map(|round| round.lasts_ms).sum::<u64>() < ROUNDS_MS {
             plan.rounds.push(plan.draw_round(rng));
         }
         plan
     }
 
-    /// The same mesh with the default limits, only durable nodes, and no faults.
+    /// The same mesh with the default geography and limits, only durable nodes, and no faults.
     pub fn for_measuring(mut self, shape: Shape, replayed_pops: usize) -> Self {
         let pop_size = shape.pop_size.map_or(1, usize::from);
         for (number, site) in self.sites.iter_mut().enumerate() {
@@ -191,7 +194,8 @@ impl Plan {
             log_entries_max: 200_000,
             selectors_max: 2_000_000,
         };
-        Self { limits, replayed: vec![pop_size; replayed_pops], rounds: Vec::new(), ..self }
+        let replayed = vec![pop_size; replayed_pops];
+        Self { geography: Geography::default(), limits, replayed, rounds: Vec::new(), ..self }
     }
 
     pub fn incidents(&self) -> impl Iterator<Item = &Incident> {
@@ -339,7 +343,13 @@ impl fmt::Display for Plan {
             .sites
             .iter()
             .map(|site| site.name.clone() + if site.is_durable { "" } else { " (a pure cache)" });
-        writeln!(out, "  nodes: {}\n  {:?}", Vec::from_iter(sites).join(", "), self.limits)?;
+        writeln!(
+            out,
+            "  nodes: {}\n  {}\n  {:?}",
+            Vec::from_iter(sites).join(", "),
+            self.geography,
+            self.limits
+        )?;
         for (round, Round { incidents, .. }) in (1..).zip(&self.rounds) {
             for incident @ Incident { number, from_ms, until_ms, .. } in incidents {
                 let [from, until] = [from_ms, until_ms].map(|ms| *ms as f64 / 1e3);

@@ -140,5 +140,10 @@ impl Host for Process {
 
     fn reach(&self, branch: RareBranch) {
         self.world.reached.lock().insert(branch);
+        if branch == RareBranch::NewEpoch && !self.world.may_have_lost_entries.load(Relaxed) {
+            let at_s = self.world.now_us() as f64 / 1e6;
+            let what = format!("at {at_s:.3} s: {} declares entries lost that no disk has lost", self.name());
+            self.world.false_loss.lock().get_or_insert(what);
+        }
     }
 }

@@ -38,6 +38,11 @@ const WRITE_EVERY_MS: u64 = 12_000;
 const REVOKE_EVERY_MS: u64 = 30_000;
 /// The longest command has two commits in another region, and a sync may take 100 ms.
 const USUAL_COMMAND_MS: u64 = 2_000;
+/// Each of these commits goes to a leader, to its majority and to all nodes.
+const COMMAND_STEPS: u64 = 6;
+const WRITE_SEEN_MS: u64 = 1_000;
+/// A notice may need a connection, and a relay or a detour.
+const WRITE_STEPS: u64 = 3;
 /// A large mesh starts within about this time.
 const START_MS: u64 = 10_000;
 const IDLE_S: u64 = 6;
@@ -107,7 +112,9 @@ async fn live(world: &'static World) {
         again: format!("testbed/simulate --seed {}", plan.seed),
         fence_ms: starling_cluster::region::Settings::default().fence.as_millis() as u64,
     }));
-    world.observe(&plan.sites[0], Fact::UsualCommandMs(USUAL_COMMAND_MS));
+    let step_ms = plan.geography.step_ms();
+    world.observe(&plan.sites[0], Fact::UsualCommandMs(USUAL_COMMAND_MS + COMMAND_STEPS * step_ms));
+    world.observe(&plan.sites[0], Fact::WritesSeenWithinMs(WRITE_SEEN_MS + WRITE_STEPS * step_ms));
     if !become_whole(world, team).await {
         return;
     }
@@ -222,6 +229,9 @@ fn verdict(world: &World) -> Verdict {
                 rule: found.rule,
                 what: format!("at {:.3} s: {}", found.at_us as f64 / 1e6, found.what),
             })
+            .chain(
+                world.false_loss.lock().clone().map(|what| Violation { rule: "false loss".to_owned(), what }),
+            )
             .collect(),
         simulated_ms: world.now_us() / 1_000,
         trace: world.network.trace(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_cluster::region::LEARNERS_MAX;
-use starling_proto::members::Status;
+use starling_proto::{NodeId, members::Status};
 use starling_testbed::{
     chaos::history::{Event, Fact},
     faults::Fault,
@@ -53,6 +53,7 @@ fn problems(node: &Node) -> Vec<String> {
         .chain(node.supervisor.diagnosis())
         // No healing makes a mesh smaller.
         .filter(|problem| !(may_be_full && problem.code == "MeshNearlyFull"))
+        .filter(|problem| !(plan.geography.may_commit_slowly() && problem.code == "RegionSlow"))
         .map(|problem| problem.text)
         .collect()
 }
@@ -80,6 +81,7 @@ fn defect_of(node: &Node) -> Option<&'static str> {
             "is in a group with the wrong voters",
         ),
         (!is_member || group.learners.iter().all(is_alive), "is in a group with an absent learner"),
+        (group.role != "leader" || !is_far_from(node, &group.voters), "leads from the far end of its region"),
         (node.logs.stamp() == first.logs.stamp(), "has other logs than the first node"),
         (
             node.records.catalog().digest() == first.records.catalog().digest(),
@@ -92,8 +94,24 @@ fn defect_of(node: &Node) -> Option<&'static str> {
         (node.replication.trust.is_caught_up(), "has not caught up"),
         (node.is_fenced(), "is unfenced"),
         (!node.has_orphans(), "holds purges that the present epoch lacks"),
-        (node.roster.order().slow.is_empty(), "takes a region for slow"),
+        (
+            world.plan.geography.may_commit_slowly() || node.roster.order().slow.is_empty(),
+            "takes a region for slow",
+        ),
         (!node.logs.has_unwritten(), "has entries only in memory"),
     ];
     demands.into_iter().find(|(is_met, _)| !is_met).map(|(_, why)| why)
+}
+
+/// Whether the round trips from this voter to the others are much longer than those from the best one.
+fn is_far_from(node: &Node, voters: &[NodeId]) -> bool {
+    let world = node.process.world;
+    let voters = Vec::from_iter(world.nodes().filter(|other| voters.contains(&other.id)));
+    let total_ms = |from: &Node| -> u64 {
+        voters
+            .iter()
+            .map(|to| world.plan.geography.round_trip_ms(from.process.site(), to.process.site()))
+            .sum()
+    };
+    voters.iter().any(|other| total_ms(node) > total_ms(other) * 3 / 2 + 100)
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
 };
 
 use libp2p_identity::Keypair;
@@ -39,6 +39,10 @@ pub struct World {
     pub load: Mutex<Load>,
     pub history: Mutex<Vec<Event>>,
     pub reached: Mutex<BTreeSet<RareBranch>>,
+    /// Whether a disk has lost data so far, or an operator has given up a region.
+    pub may_have_lost_entries: AtomicBool,
+    /// The first time that a leader declared entries lost without that.
+    pub false_loss: Mutex<Option<String>>,
     last_us: AtomicU64,
 }
 
@@ -54,7 +58,7 @@ impl World {
     pub fn new(plan: Plan, bug: Option<InjectedBug>) -> &'static Self {
         let machine = |_| Machine {
             key: Mutex::new(new_key()),
-            disk: Disk::default(),
+            disk: Disk { sync_ms: plan.geography.sync_ms, ..Disk::default() },
             clock_off_ms: 0.into(),
             process: Mutex::default(),
         };
@@ -66,11 +70,13 @@ impl World {
             started: Instant::now(),
             machines: plan.sites.iter().map(machine).collect(),
             replayed: plan.replayed.iter().enumerate().map(replayed).collect(),
-            network: Network::new(&plan.sites),
+            network: Network::new(&plan),
             origin: Origin::default(),
             load: Mutex::default(),
             history: Mutex::default(),
             reached: Mutex::default(),
+            may_have_lost_entries: false.into(),
+            false_loss: Mutex::default(),
             last_us: 0.into(),
             plan,
         }))
@@ -89,6 +95,7 @@ impl World {
     }
 
     pub fn observe(&self, site: &Site, fact: Fact) {
+        self.may_have_lost_entries.fetch_or(matches!(fact, Fact::GivesUpRegion), Relaxed);
         self.record(Event::Observed { node: site.name.clone(), at_us: self.now_us(), fact });
     }
 

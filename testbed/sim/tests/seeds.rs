@@ -11,7 +11,6 @@ fn run(program: impl AsRef<OsStr>, arguments: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// This build has the assertions of openraft and of our own code.
 fn simulate(arguments: &str) -> (bool, String) {
     run(built_binary("starling-sim").expect("it is built with its tests"), arguments)
 }
@@ -83,6 +82,7 @@ mod long {
                 "PopAcknowledgedAsWhole",
                 "PulledNotice",
                 "NoticeTookDetour",
+                "NearerLeader",
             ] {
                 assert!(output.contains(&format!("reached {branch}")), "{branch} is missing:\n{output}");
             }
@@ -119,6 +119,8 @@ mod long {
             "TokensAreAlwaysTrusted",
             "AuthorsAreNotChecked",
             "NoticesGoOnlyDirectly",
+            "FarLeadersStay",
+            "DeposedLeadersDeclareLoss",
         ] {
             let (has_passed, output) = simulate(&format!("--seeds 2000 --bug {bug}"));
             assert!(!has_passed && output.contains("breaks"), "{bug}:\n{output}");

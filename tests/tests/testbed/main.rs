@@ -2,6 +2,7 @@
 
 mod anycast;
 mod chaos;
+mod far;
 mod left;
 mod net;
 mod scenarios;

@@ -32,11 +32,11 @@ use starling_proto::{
     wire::{Lease, Reply},
 };
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     task::JoinSet,
     time::{Instant, sleep_until},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{Replication, metrics::Counters, millis};
 use crate::region::CANDIDATES_MAX;
@@ -45,8 +45,10 @@ use crate::region::CANDIDATES_MAX;
 const RENEWALS: u32 = 4;
 /// An unfenced delegate retries at least this often.
 const SEEK_EVERY: Duration = Duration::from_millis(250);
-/// The minimum and maximum timeout of a call.
+/// The least and the longest time after which a round goes on without the answer to a call.
 const CALL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The call goes on for so many times as long, since a far region cannot answer sooner.
+const LATE_FACTOR: u32 = 4;
 /// The limit of nodes to try per region, in sequence.
 const ASKED_MAX: usize = 3;
 /// After a region has failed a node beside a delegate, the node leaves it to the delegate for so long.
@@ -87,6 +89,9 @@ struct Inner {
     unreached: Mutex<BTreeMap<Region, Unreached>>,
     until_ms: AtomicU64,
     has_resigned: AtomicBool,
+    /// The requests for leases, which outlast their rounds.
+    requests: TaskTracker,
+    stopped: CancellationToken,
 }
 
 struct Unreached {
@@ -104,6 +109,8 @@ impl Leases {
             unreached: Mutex::default(),
             until_ms: AtomicU64::default(),
             has_resigned: AtomicBool::default(),
+            requests: TaskTracker::new(),
+            stopped: CancellationToken::new(),
         }))
     }
 
@@ -111,6 +118,7 @@ impl Leases {
     pub(super) async fn run(self, heads: Arc<dyn Heads>, stop: CancellationToken) {
         let Parts { view, stamps, fence, .. } = &self.0.parts;
         let (mut view, mut stamps) = (view.clone(), stamps.clone());
+        let _ends_requests = self.0.stopped.drop_guard_ref();
         let mut renewing = JoinSet::new();
         let mut known = self.regions(&self.0.fence.lock());
         let (mut next, mut began) = (Instant::now(), Instant::now());
@@ -277,12 +285,13 @@ impl Leases {
         asked_max: usize,
         timeout: Duration,
     ) -> bool {
-        let Parts { clock, view, region: own, fence, .. } = &self.0.parts;
+        let Parts { view, region: own, fence, .. } = &self.0.parts;
+        let late_max = LATE_FACTOR * timeout;
         if region == *own {
-            let asked_ms = clock.up_ms();
-            if let Some(head) = heads.own(timeout).await {
-                self.0.parts.counters.by_regions.increment();
-                self.granted(asked_ms, vec![Lease { region, head, remaining_ms: millis(*fence) }]);
+            let (region, remaining_ms) = (region.clone(), millis(*fence));
+            let lease =
+                heads.own(late_max).map(move |head| Some(Lease { region, head: head?, remaining_ms }));
+            if self.await_lease(lease, timeout).await {
                 return true;
             }
         }
@@ -299,11 +308,11 @@ impl Leases {
         let count = nodes.len();
         nodes.rotate_left(failed % count);
         for node in nodes.into_iter().take(asked_max) {
-            let asked_ms = clock.up_ms();
             // A node can grant leases only for its own region.
-            if let Some(lease) = heads.of(node, timeout).await.filter(|lease| lease.region == region) {
-                self.0.parts.counters.by_regions.increment();
-                self.granted(asked_ms, vec![lease]);
+            let asked = region.clone();
+            let lease =
+                heads.of(node, late_max).map(move |lease| lease.filter(|lease| lease.region == asked));
+            if self.await_lease(lease, timeout).await {
                 return true;
             }
             let mut failed = self.0.failed.lock();
@@ -311,6 +320,24 @@ impl Leases {
             *failed = (*failed + 1) % count;
         }
         false
+    }
+
+    /// Returns whether the lease came in time. A late one counts too.
+    async fn await_lease(
+        &self,
+        lease: impl Future<Output = Option<Lease>> + Send + 'static,
+        timeout: Duration,
+    ) -> bool {
+        let (this, asked_ms) = (self.clone(), self.0.parts.clock.up_ms());
+        let (sender, granted) = oneshot::channel();
+        self.0.requests.start_until(&self.0.stopped, async move {
+            if let Some(lease) = lease.await {
+                this.0.parts.counters.by_regions.increment();
+                this.granted(asked_ms, vec![lease]);
+                let _ = sender.send(());
+            }
+        });
+        matches!(tokio::time::timeout(timeout, granted).await, Ok(Ok(())))
     }
 
     fn granted(&self, asked_ms: u64, mut leases: Vec<Lease>) {

@@ -3,7 +3,7 @@
 //! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. A
 //! region comes last if it is slow, or most voters are dead or unreachable. It repeats this until the deadline, because an election ends
 //! quickly. All attempts carry the same key, so a region commits the change once. Two regions may both commit it if the
-//! first does not respond, which is harmless.
+//! first does not respond, which is harmless. If its entry arrives while another is being asked, that counts as its answer.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use starling_link::{AskErrorKind, Peer};
 use starling_proto::{
     NodeId, UnixMs,
     members::Status,
-    purge::{Change, Region},
+    purge::{Change, EntryId, Region, Version},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CommitError, Replication, Timeouts};
+use super::{CommitError, Replication, Timeouts, millis};
 
 /// The pause between rounds.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -51,6 +51,11 @@ pub trait Proposer: Send + Sync + 'static {
     fn others(&self) -> Vec<NodeId>;
     /// Asks a node of another region.
     fn remote(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
+
+    /// Waits until this node has applied an entry with this key, from any region.
+    fn until_applied(&self, _key: u128) -> BoxFuture<'_, Committed> {
+        std::future::pending().boxed()
+    }
 }
 
 /// Why a change is not known to be committed, after all attempts.
@@ -131,6 +136,8 @@ pub async fn commit(
 ) -> Result<(Committed, Option<NodeId>), Failure> {
     let author = Author::current();
     let mut failures = Failures::default();
+    // The first attempt whose outcome is unknown.
+    let mut unanswered = None;
     loop {
         let others_max = if pending.regions == Regions::Any { OTHERS_MAX } else { 0 };
         let others = proposer.others();
@@ -169,6 +176,9 @@ pub async fn commit(
                 // The attempt may be waiting for a leader, which must not get it any more.
                 error = author.until_revoked() => return Err(Failure::Unknown(error.to_string())),
                 answer = timeout(slice, asked) => answer,
+                committed = async { proposer.until_applied(pending.key).await }, if unanswered.is_some() => {
+                    return Ok((committed, unanswered.flatten()));
+                }
             };
             let answer = answer.unwrap_or_else(|_| {
                 let text = whom.map_or_else(|| "the local region".to_owned(), |node| node.to_string());
@@ -179,6 +189,7 @@ pub async fn commit(
                 Err(NotCommitted::Refused(why)) => return Err(Failure::Refused(why)),
                 Err(why) => failures.add(why, |node| whom.is_none() && node == proposer.name()),
             }
+            unanswered = unanswered.or(failures.unknown.is_some().then_some(whom));
         }
         // A failed disk does not recover quickly, so the caller should learn of it now.
         let is_hopeless = failures.is_disk;
@@ -289,6 +300,28 @@ impl Proposer for Replication {
     fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
         let key = proposal.key;
         async move { self.unless_reused(key, self.group.propose(proposal).await?).await }.boxed()
+    }
+
+    fn until_applied(&self, key: u128) -> BoxFuture<'_, Committed> {
+        let (logs, fence_ms) = (self.logs(), millis(self.leases.fence()));
+        let find = move |(region, applied): (&Region, Version)| {
+            // An entry of an earlier epoch may have been lost.
+            let (version, at_ms) =
+                logs.find(region, key).filter(|(version, _)| version.epoch == applied.epoch)?;
+            Some(Committed { id: EntryId { region: region.clone(), version }, at_ms, fence_ms })
+        };
+        async move {
+            let mut stamps = logs.stamps();
+            loop {
+                if let Some(committed) = logs.stamp().iter().find_map(find) {
+                    return committed;
+                }
+                if stamps.changed().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+            }
+        }
+        .boxed()
     }
 
     fn may_have_quorum(&self) -> bool {

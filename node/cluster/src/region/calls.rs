@@ -13,11 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use openraft::{
-    ServerState,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest},
-};
-use starling_base::channels::seen;
+use openraft::{ServerState, raft::VoteRequest};
 use starling_proto::{
     NodeId,
     purge::Version,
@@ -29,13 +25,13 @@ use super::{
     codec,
     disk::Name,
     member::{Member, Running},
-    pieces::Incoming,
-    types::{LogId, Types, end},
-    wire::{Request, Response, State},
+    pieces::{Incoming, Piece, SnapshotChunk},
+    types::{Append, LogId, end},
+    wire::{Appended, Candidate, Request, Response, State},
 };
 
-/// The timeout of a request for the head.
-const HEAD_MAX: Duration = Duration::from_secs(2);
+/// A request for the head gets the election timeout, but at least this long.
+const HEAD_MIN: Duration = Duration::from_secs(2);
 /// A successor has this long to win the election.
 const ELECT_MAX: Duration = Duration::from_secs(5);
 /// The refusal that a rolled-back leader gets.
@@ -64,7 +60,7 @@ impl Member {
             // Nodes of this region ask the leader directly, so their proposals are not forwarded again.
             Call::Propose(proposal) => Reply::Proposed(self.propose(proposal, !is_of_region).await),
             Call::Head => {
-                let head = self.head(HEAD_MAX, !is_of_region).await;
+                let head = self.head(self.settings.election.max(HEAD_MIN), !is_of_region).await;
                 let remaining_ms = u64::try_from(self.settings.fence.as_millis()).unwrap_or(u64::MAX);
                 Reply::Head(head.map(|head| Lease {
                     region: self.settings.region.clone(),
@@ -83,71 +79,71 @@ impl Member {
     }
 
     async fn handle(self: &Arc<Self>, running: &Running, from: NodeId, request: Request) -> Response {
-        let response = match request {
-            Request::State => Ok(Response::State(self.state_here(running))),
-            Request::Standing => Ok(Response::Standing(self.standing_here(running))),
-            Request::Stop if running.leads() && self.note_stopping(from) => Ok(Response::Yes),
-            Request::Stop => Ok(Response::Later),
-            Request::Promise(promise) => self.promise(running, from, promise).await.map(|()| Response::Yes),
-            Request::Append(group_id, rpc) => match self.admit(running, group_id).await {
-                Ok(()) => self.append(running, group_id, rpc).await.map(Response::Append),
-                Err(response) => Ok(response),
-            },
-            Request::Snapshot(group_id, rpc) => match self.admit(running, group_id).await {
-                Ok(()) if is_overwritten(running, rpc.meta.last_log_id.as_slice()).await => {
-                    Err(OVERWRITTEN.to_owned())
-                }
-                Ok(()) => {
-                    let response = running.raft.install_snapshot(rpc).await;
-                    *running.led.lock() = Some(Instant::now());
-                    response.map(Response::Snapshot).map_err(|error| error.to_string())
-                }
-                Err(response) => Ok(response),
-            },
-            Request::Vote(group_id, epoch, rpc) => match self.admit(running, group_id).await {
-                Ok(()) => match self.may_vote(running, group_id, epoch, &rpc).await {
-                    Ok(()) => {
-                        running.raft.vote(rpc).await.map(Response::Vote).map_err(|error| error.to_string())
-                    }
-                    Err(why) => Err(why),
-                },
-                Err(response) => Ok(response),
-            },
-            Request::Piece(group_id, piece) => match self.admit(running, group_id).await {
-                Ok(()) => Ok(Response::Held(running.incoming.lock().add(&piece))),
-                Err(response) => Ok(response),
-            },
-            Request::AppendHeld(group_id, mut rpc, id) => match self.admit(running, group_id).await {
-                Ok(()) => match running.held(id) {
+        if let Some(group_id) = request.group_id()
+            && let Err(response) = self.admit(running, group_id).await
+        {
+            return response;
+        }
+        self.handle_admitted(running, from, request).await.unwrap_or_else(Response::No)
+    }
+
+    async fn handle_admitted(
+        &self,
+        running: &Running,
+        from: NodeId,
+        request: Request,
+    ) -> Result<Response, String> {
+        let raft = &running.raft;
+        Ok(match request {
+            Request::State => Response::State(self.state_here(running)),
+            Request::Standing => Response::Standing(self.standing_here(running)),
+            Request::Distances => Response::Distances(self.offer_distances(running).await),
+            Request::Stop if running.leads() && self.note_stopping(from) => Response::Yes,
+            Request::Willing if self.may_succeed(running) => Response::Yes,
+            Request::Stop | Request::Willing => Response::Later,
+            Request::Promise(promise) => {
+                self.promise(running, from, promise).await.map(|()| Response::Yes)?
+            }
+            Request::Append(group_id, rpc) => Response::Append(self.append(running, group_id, rpc).await?),
+            Request::Piece(_, Piece { id, at, bytes }) => {
+                Response::Held(running.incoming.lock().add(id, at, &bytes))
+            }
+            Request::AppendHeld(group_id, rpc, id) => {
+                let held = running.incoming.lock().entries(id);
+                match held {
                     Ok(entries) => {
-                        rpc.entries = entries;
-                        let response = self.append(running, group_id, rpc).await;
-                        response
-                            .inspect(|_| *running.incoming.lock() = Incoming::default())
-                            .map(Response::Append)
+                        let appended = self.append(running, group_id, Append { entries, ..rpc }).await?;
+                        *running.incoming.lock() = Incoming::default();
+                        Response::Append(appended)
                     }
-                    Err(held) => Ok(Response::Held(held)),
-                },
-                Err(response) => Ok(response),
+                    Err(held) => Response::Held(held),
+                }
+            }
+            Request::Snapshot(_, chunk) => install(running, chunk).await?,
+            Request::PreVote(_, Candidate { vote, last_log_id }) => {
+                Response::Vote(raft.pre_vote(VoteRequest::new(vote, last_log_id)).await.map_err(text)?)
+            }
+            Request::Vote(group_id, epoch, candidate) => {
+                self.may_vote(running, group_id, epoch, candidate).await?;
+                // A leader refuses every candidate, unless it is passing its leadership on.
+                let own = running.with_metrics(|metrics| metrics.vote);
+                let leadership_transfer_from = (self.is_leaving() && running.leads()).then_some(own);
+                let Candidate { vote, last_log_id } = candidate;
+                let rpc = VoteRequest { vote, last_log_id, leadership_transfer_from };
+                Response::Vote(raft.vote(rpc).await.map_err(text)?)
+            }
+            Request::Transfer(_, rpc) => match raft.handle_transfer_leader(rpc).await.map_err(text)? {
+                Ok(()) => Response::Yes,
+                Err(_) => Response::Later,
             },
-            Request::Release(group_id, node) => match self.admit(running, group_id).await {
-                Ok(()) => self.mark_released(running, node).map(|()| Response::Yes),
-                Err(response) => Ok(response),
-            },
+            Request::Elect(_) if !self.may_succeed(running) => return Err("it cannot lead now".to_owned()),
+            Request::Elect(_) => self.campaign(running).await.map(|()| Response::Yes)?,
+            Request::Release(_, node) => self.mark_released(running, node).map(|()| Response::Yes)?,
             Request::Abandon(group_id) => {
                 self.abandon(group_id);
-                Ok(Response::Yes)
+                Response::Yes
             }
-            Request::Elect(_) if self.is_leaving() || self.is_stopping.load(Relaxed) => {
-                Err("the node is leaving too".to_owned())
-            }
-            Request::Elect(_) if self.yields_leadership() => Err("other nodes cannot call it".to_owned()),
-            Request::Elect(group_id) => match self.admit(running, group_id).await {
-                Ok(()) => self.campaign(running).await.map(|()| Response::Yes),
-                Err(response) => Ok(response),
-            },
-        };
-        response.unwrap_or_else(Response::No)
+        })
     }
 
     fn state_here(&self, running: &Running) -> State {
@@ -183,12 +179,7 @@ impl Member {
         }
     }
 
-    async fn append(
-        &self,
-        running: &Running,
-        group_id: u64,
-        rpc: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<NodeId>, String> {
+    async fn append(&self, running: &Running, group_id: u64, rpc: Append) -> Result<Appended, String> {
         if running.group_id().is_none() && !self.has_promised(running, group_id).await {
             self.be_newcomer(running, true).await?;
         }
@@ -197,17 +188,13 @@ impl Member {
         if is_overwritten(running, &ids.collect::<Vec<_>>()).await {
             return Err(OVERWRITTEN.to_owned());
         }
-        let has = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        let is_whole = has >= rpc.leader_commit && rpc.leader_commit.is_some();
+        let is_whole = rpc.last_log_id() >= rpc.leader_commit && rpc.leader_commit.is_some();
         running.note_leader(rpc.vote.leader_id);
-        let response = running.raft.append_entries(rpc).await.map_err(|error| error.to_string())?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            *running.led.lock() = Some(Instant::now());
-        }
-        if is_whole && response.is_success() {
+        let response = running.raft.append_entries(rpc).await.map_err(text)?;
+        if is_whole && response.is_ok() {
             self.be_newcomer(running, false).await?;
         }
-        Ok(response)
+        Ok(response.into())
     }
 
     async fn be_newcomer(&self, running: &Running, is_newcomer: bool) -> Result<(), String> {
@@ -228,7 +215,7 @@ impl Member {
         running: &Running,
         group_id: u64,
         epoch: u64,
-        rpc: &VoteRequest<NodeId>,
+        rpc: Candidate,
     ) -> Result<(), String> {
         let is_empty = running.group_id().is_none() && !self.has_promised(running, group_id).await;
         if is_empty || running.is_newcomer.load(Relaxed) {
@@ -248,10 +235,9 @@ impl Member {
         }
     }
 
-    /// Campaigns until the leader changes.
+    /// Campaigns until the leader changes, for a leader of an earlier release.
     async fn campaign(&self, running: &Running) -> Result<(), String> {
-        let (since, mut metrics) = (Instant::now(), running.raft.metrics());
-        let before = metrics.borrow().current_leader;
+        let (since, before) = (Instant::now(), running.with_metrics(|metrics| metrics.current_leader));
         // Voters that still hear the old leader refuse: each attempt has time to depose it.
         let patience = self.settings.election.min(ELECT_EVERY);
         while since.elapsed() < ELECT_MAX {
@@ -261,19 +247,37 @@ impl Member {
             if self.has_lost(self.known_head(), running).await || running.is_newcomer.load(Relaxed) {
                 return Err("it lacks entries".to_owned());
             }
-            running.raft.trigger().elect().await.map_err(|error| error.to_string())?;
-            let led = seen(&mut metrics, |metrics| {
+            running.raft.trigger().elect(false).await.map_err(text)?;
+            let led = running.until(|metrics| {
                 let is_other = metrics.current_leader.is_some() && metrics.current_leader != before;
                 metrics.state == ServerState::Leader || is_other
             });
             match timeout(patience, led).await {
-                Ok(Ok(_)) => return Ok(()),
-                Ok(Err(_)) => return Err("the group ended".to_owned()),
+                Ok(Some(())) => return Ok(()),
+                Ok(None) => return Err("the group ended".to_owned()),
                 Err(_) => {}
             }
         }
         Err("it was not elected".to_owned())
     }
+}
+
+async fn install(running: &Running, chunk: SnapshotChunk) -> Result<Response, String> {
+    if is_overwritten(running, chunk.last_log_id.as_slice()).await {
+        return Err(OVERWRITTEN.to_owned());
+    }
+    let (vote, own) = (chunk.vote, running.with_metrics(|metrics| metrics.vote));
+    if own > vote {
+        return Ok(Response::Snapshot(own));
+    }
+    let Some(snapshot) = running.incoming.lock().add_chunk(chunk)? else {
+        return Ok(Response::Snapshot(vote));
+    };
+    Ok(Response::Snapshot(running.raft.install_full_snapshot(vote, snapshot).await.map_err(text)?.vote))
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
 }
 
 /// Whether these entries show that the leader lacks some that are committed here. An entry of a later term follows all
@@ -282,17 +286,13 @@ impl Member {
 async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
     let stands_in_place_of =
         |last: LogId| ids.iter().any(|id| id.leader_id.term > last.leader_id.term && id.index <= last.index);
-    let (applied, end) = {
-        let metrics = running.raft.metrics();
-        let metrics = metrics.borrow();
-        (metrics.last_applied, metrics.last_log_index)
-    };
+    let (applied, end) = running.with_metrics(|metrics| (metrics.last_applied, metrics.last_log_index));
     // The commit index lies between the two. Query Raft only if its exact value matters.
     let (Some(applied), Some(end)) = (applied, end) else { return false };
     if !stands_in_place_of(LogId { index: end.max(applied.index), ..applied }) {
         return false;
     }
-    let committed = running.raft.with_raft_state(|state| state.committed).await;
+    let committed = running.raft.with_raft_state(|state| state.local_committed().copied()).await;
     let is_overwritten = committed.ok().flatten().is_some_and(stands_in_place_of);
     if is_overwritten {
         running.overwritten.cancel();

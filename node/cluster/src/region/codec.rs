@@ -5,7 +5,7 @@ use starling_proto::codec::{Codec, Trailing};
 
 /// It exceeds the limit of a call, because snapshots travel in chunks, and partitioned regions may each have filled a
 /// whole catalog.
-const BYTES_MAX: usize = 64 << 20;
+pub(super) const BYTES_MAX: usize = 64 << 20;
 
 const CODEC: Codec<BYTES_MAX> = Codec { version: 1, bytes_max: BYTES_MAX, trailing: Trailing::Refused };
 

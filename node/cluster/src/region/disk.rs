@@ -23,7 +23,6 @@ use parking_lot::Mutex;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use starling_base::tasks::spawn_blocking;
-use starling_proto::NodeId;
 
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -84,7 +83,6 @@ pub(super) struct Disk {
 
     /// Held during a write.
     checkpoint: Mutex<Checkpoint>,
-    /// Tracks the sync of the leader's entries.
     pub syncing: Syncing,
     /// Held while choosing the start of the log.
     pub purging: Mutex<()>,
@@ -339,11 +337,6 @@ impl Disk {
         self.db.sync()?;
         self.db.note_synced(writes);
         Ok(())
-    }
-
-    /// Whether this node writes the entry as the leader, which is unique in its term.
-    pub fn is_own(&self, entry: &LogId, me: NodeId) -> bool {
-        entry.leader_id.voted_for() == Some(me) && entry.leader_id.term == self.checkpoint.lock().term
     }
 
     /// Reads entries until they total `bytes_max`, but at least one.

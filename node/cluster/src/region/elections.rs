@@ -1,17 +1,15 @@
 //! Who may campaign and lead. These checks only hold openraft's elections back, so they cannot affect its safety.
 //!
-//! A node campaigns once a majority hears no leader (pre-vote, Ongaro 2014, section 9.6). Raft itself needs only the
-//! leader's outgoing connections, but proposals and leases need incoming ones. So a node that its peers cannot call leaves
-//! the leadership to them.
+//! Raft itself needs only the leader's outgoing connections, but proposals and leases need incoming ones. So a node that
+//! its peers cannot call leaves the leadership to them.
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
-use openraft::LeaderId;
+use futures_util::{FutureExt, future::join_all};
+use openraft::Instant as _;
 use starling_proto::{
     NodeId,
     members::Status,
@@ -21,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     member::{Member, Running},
-    types::{Membership, Metrics},
+    types::{LeaderId, Metrics},
     wire::{Request, Response, Standing, ask},
 };
 
@@ -33,7 +31,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const ASKED_MAX: usize = 3;
 
 impl Running {
-    pub fn note_leader(&self, leader: LeaderId<NodeId>) {
+    pub fn note_leader(&self, leader: LeaderId) {
         self.latest_leader.send_if_modified(|latest| {
             let is_later = Some(leader) > *latest;
             *latest = Some(leader).max(*latest);
@@ -43,17 +41,18 @@ impl Running {
 
     /// The leader of a later term than these metrics show. Raft renews them only after it has worked off its queue, so on a slow
     /// disk a deposed leader would go on taking proposals, and let them time out.
-    pub fn later_leader(&self, metrics: &Metrics) -> Option<LeaderId<NodeId>> {
+    pub fn later_leader(&self, metrics: &Metrics) -> Option<LeaderId> {
         self.latest_leader.borrow().filter(|leader| leader.term > metrics.current_term)
     }
 
     /// Whether this node has heard a leader within this time, or a majority as the leader.
     pub fn is_led(&self, within: Duration) -> bool {
-        let silence = match self.leads() {
-            true => self.metrics().millis_since_quorum_ack.map(Duration::from_millis),
-            false => self.led.lock().map(|led| led.elapsed()),
-        };
-        silence.is_some_and(|silence| silence < within)
+        let leads = self.leads();
+        self.with_metrics(|metrics| {
+            let heard = if leads { metrics.last_quorum_acked } else { metrics.last_leader_contact };
+            heard.is_some_and(|heard| heard.elapsed() < within)
+                || (leads && metrics.membership_config.membership().voter_ids().eq([metrics.id]))
+        })
     }
 }
 
@@ -70,22 +69,16 @@ impl Member {
         leader.filter(|leader| *leader != self.settings.me && self.status_of(leader) != Status::Left)
     }
 
-    /// Whether a majority hears no leader. It is known before the election timeout ends.
-    pub async fn is_election_due(&self, running: &Running, membership: &Membership) -> bool {
-        let me = self.settings.me;
-        if running.is_led(self.settings.election / 2) || membership.voter_ids().all(|voter| voter != me) {
-            return false;
-        }
-        let others: Vec<NodeId> = membership.voter_ids().filter(|voter| *voter != me).collect();
-        let mut asked: FuturesUnordered<_> =
-            others.into_iter().map(|voter| async move { (voter, self.standing(voter).await) }).collect();
-        let mut leaderless = BTreeSet::from([me]);
-        let configs = membership.get_joint_config();
-        while configs.iter().any(|voters| 2 * voters.intersection(&leaderless).count() <= voters.len()) {
-            let Some((voter, standing)) = asked.next().await else { return false };
-            leaderless.extend(standing.filter(|standing| !standing.is_led).map(|_| voter));
-        }
-        true
+    pub fn may_campaign(&self, running: &Running) -> bool {
+        !running.is_newcomer.load(Relaxed)
+            && !self.yields_leadership()
+            && !self.is_stalled()
+            && !self.is_leaving()
+    }
+
+    /// Whether it would help the leader to pass its leadership to this node.
+    pub fn may_succeed(&self, running: &Running) -> bool {
+        self.may_campaign(running) && !self.is_stopping.load(Relaxed)
     }
 
     /// `None` if the node does not answer. An earlier release has no objections.

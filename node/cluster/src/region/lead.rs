@@ -14,7 +14,7 @@ use std::{
 use futures_util::future::join_all;
 use openraft::ChangeMembers;
 use rand::seq::IteratorRandom;
-use starling_base::simulation::{RareBranch, hosted, reach};
+use starling_base::simulation::{InjectedBug, RareBranch, has_bug, hosted, reach};
 use starling_proto::{
     NodeId,
     group::{Bounds, Liveness, Observed, Step, next_change},
@@ -26,7 +26,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     member::{Member, Running},
-    network::FEW_LEARNERS,
     types::{MemberInfo, Membership, Metrics, end, id_and_epoch},
 };
 
@@ -34,6 +33,8 @@ use super::{
 const PAUSE: Duration = Duration::from_secs(1);
 /// The limit of non-voting members.
 pub const LEARNERS_MAX: usize = 16;
+/// A few are enough to replace voters, and each further one would starve a starved leader more.
+pub(super) const FEW_LEARNERS: usize = 4;
 /// A member that left this long ago is released.
 const RELEASE_AFTER: Duration = Duration::from_secs(60);
 /// A member has caught up if it lacks at most this many entries.
@@ -58,7 +59,7 @@ pub(super) struct Leading {
     asked: Option<Instant>,
 }
 
-/// A membership change in progress. A change of voters takes two writes, and only its initiator makes the second. It is
+/// A membership change in progress. A change of voters may take two writes, and only its initiator makes the second. It is
 /// therefore cancelled only on loss of leadership, never by a timeout.
 struct Changing {
     term: u64,
@@ -69,7 +70,8 @@ struct Changing {
 impl Member {
     /// Begins one change at most, and none while another is under way.
     pub async fn lead(&self, running: &Running, leading: &mut Leading) {
-        running.raft.runtime_config().elect(false);
+        // A leader campaigns only after a transfer has failed.
+        running.raft.runtime_config().elect(!self.is_leaving());
         // A leader acknowledges only what it has applied, and gets proposals only if it can be called.
         if self.is_stalled() || self.yields_leadership() {
             self.step_down().await;
@@ -91,7 +93,11 @@ impl Member {
         let is_lost = self.is_lost.load(Relaxed);
         if is_lost || self.has_lost(known, running).await {
             let is_later = known.map(|known| known.epoch) > running.epoch();
-            if is_lost || !is_later || self.is_the_last(running, leading).await {
+            let is_due = is_lost || !is_later || self.is_the_last(running, leading).await;
+            if is_due
+                && self.is_still_leader(running).await
+                && (is_lost || self.has_lost(known, running).await)
+            {
                 leading.outdated_since = None;
                 self.begin_epoch(running, &metrics, leading);
             } else {
@@ -113,14 +119,13 @@ impl Member {
             return;
         }
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-        let learners: BTreeSet<NodeId> = membership.learner_ids().collect();
+        let learners: BTreeSet<NodeId> = membership.non_write_voter_ids().collect();
         if self.is_awaited() {
             self.find_stopping(&voters).await;
         }
         let mut seen = self.seen(&metrics, leading);
         let bounds = Bounds {
             voters_max: self.settings.voters_max,
-            // A few are enough to replace voters, and each further one would starve the leader more.
             learners_max: if self.wire.is_starved() { FEW_LEARNERS } else { LEARNERS_MAX },
             replace_after_ms: millis(self.tuning.replace_after),
             release_after_ms: millis(RELEASE_AFTER),
@@ -155,6 +160,12 @@ impl Member {
             }
         };
         self.change(running, leading, change, false);
+    }
+
+    /// A leader that was paused or cut off may hear of its successor's entries before it hears of the successor.
+    async fn is_still_leader(&self, running: &Running) -> bool {
+        has_bug(InjectedBug::DeposedLeadersDeclareLoss)
+            || running.confirm_lead(self.settings.election).await.is_some()
     }
 
     /// The quorum's log lacks applied entries, so it was rolled back. A new epoch keeps new entries distinct from the
@@ -259,14 +270,12 @@ impl Member {
         leading.changing = None;
         self.stopping.lock().clear();
         leading.known_head = None;
+        if self.is_stalled() {
+            self.note_unfit();
+        }
         let known = self.known_head();
         let lacks = self.lacks(known, metrics);
-        let may_campaign = !running.is_newcomer.load(Relaxed)
-            && !self.yields_leadership()
-            && !self.is_stalled()
-            && (!lacks || self.is_lost.load(Relaxed))
-            && self.is_election_due(running, metrics.membership_config.membership()).await
-            && !self.is_leaving();
+        let may_campaign = self.may_campaign(running) && (!lacks || self.is_lost.load(Relaxed));
         running.raft.runtime_config().elect(may_campaign);
         if metrics.current_leader.is_some() && running.is_led(self.settings.election) {
             self.is_lost.store(false, Relaxed);

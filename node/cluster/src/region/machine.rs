@@ -5,16 +5,12 @@
 //!
 //! Every Raft entry becomes an entry of the node's log, which thus has no gaps: its index is the Raft index plus one.
 
-#![allow(clippy::result_large_err, reason = "the errors are those of openraft")]
+use std::{io, sync::Arc, time::Duration};
 
-use std::{
-    io::{self, Cursor},
-    sync::Arc,
-    time::Duration,
-};
-
+use futures_util::{Stream, TryStreamExt};
 use openraft::{
-    EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError, storage::RaftStateMachine,
+    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -24,8 +20,7 @@ use starling_proto::purge::{Base, Batch, Region, Version};
 use super::{
     Log, codec,
     disk::{Disk, Name, Writes},
-    storage::{reading, writing},
-    types::{Entry, LogId, Members, SnapshotMeta, StorageError, Types, entry, id_and_epoch, version},
+    types::{Entry, LogId, Members, Snapshot, SnapshotMeta, Types, entry, id_and_epoch, version},
 };
 
 /// The timeout for fetching entries before skipping to a snapshot.
@@ -33,7 +28,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// Entries in one batch for the node's logs.
 const BATCH_ENTRIES_MAX: usize = 256;
 /// Bytes of entries that are read at once.
-const BATCH_BYTES_MAX: usize = 1 << 20;
+pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Applied {
@@ -48,8 +43,6 @@ pub(super) struct Machine {
     pub log: Arc<dyn Log>,
     pub region: Region,
     pub applied: Applied,
-    /// The last entry passed to the node's logs, which may be ahead of Raft's apply calls.
-    given: Option<LogId>,
     /// Held while the kept snapshot is compared and replaced: one is built while another is installed.
     keeping: Arc<Mutex<()>>,
 }
@@ -78,7 +71,7 @@ impl Applied {
 impl Machine {
     pub fn open(disk: Arc<Disk>, log: Arc<dyn Log>, region: Region) -> io::Result<Self> {
         let applied = disk.get(Name::Applied)?.unwrap_or_default();
-        Ok(Self { disk, log, region, applied, given: None, keeping: Arc::default() })
+        Ok(Self { disk, log, region, applied, keeping: Arc::default() })
     }
 
     /// Replays applied entries that the node's logs lack, as after a restore or a reset of the store.
@@ -94,7 +87,7 @@ impl Machine {
             (Some(_), Some(StoredSnapshot { meta, base })) => {
                 let to = Applied { last: meta.last_log_id, members: meta.last_membership };
                 let base = codec::decode(&base).map_err(io::Error::other)?;
-                self.step_to(&to, base).await.map_err(io::Error::other)?;
+                self.step_to(&to, base).await?;
                 to
             }
             // The epoch of these entries is unknown without their predecessors.
@@ -107,17 +100,17 @@ impl Machine {
             if entries.is_empty() {
                 return Ok(());
             }
-            self.give_all(&mut from, entries).await.map_err(io::Error::other)?;
+            self.give_all(&mut from, entries).await?;
         }
     }
 
     /// Advances the node's logs to a snapshot.
-    async fn step_to(&self, to: &Applied, base: Base) -> Result<(), StorageError> {
+    async fn step_to(&self, to: &Applied, base: Base) -> io::Result<()> {
         let Some(last) = to.last else { return Ok(()) };
         let after = version(to.epoch(), last.index);
         let batch =
             Batch { region: self.region.clone(), since: 0, after, base: Some(base), entries: Vec::new() };
-        self.log.apply(batch).await.map_err(refused)
+        self.log.apply(batch).await.map_err(io::Error::other)
     }
 
     /// Gives entries that follow what is `applied` to the node's logs.
@@ -125,7 +118,7 @@ impl Machine {
         &self,
         applied: &mut Applied,
         entries: impl IntoIterator<Item = Entry>,
-    ) -> Result<(), StorageError> {
+    ) -> io::Result<()> {
         let (mut batch, mut after) = (Vec::new(), Version::default());
         for raft in entries {
             let before = applied.epoch();
@@ -144,23 +137,8 @@ impl Machine {
         Ok(())
     }
 
-    /// The committed entries after `last`. A single voter commits entries one by one and the store syncs each write, so
-    /// reading ahead batches a burst.
-    async fn committed_after(&self, last: LogId) -> Result<Vec<Entry>, StorageError> {
-        let Some(committed) = self.disk.syncing.committed().filter(|committed| *committed > last) else {
-            return Ok(Vec::new());
-        };
-        let end = committed.index.min(last.index + BATCH_ENTRIES_MAX as u64);
-        let read = move |disk: &Disk| disk.entries(last.index + 1..=end, BATCH_BYTES_MAX);
-        self.disk.run(read).await.map_err(reading)
-    }
-
     /// Passes consecutive entries to the node's logs.
-    async fn give(
-        &self,
-        after: Version,
-        entries: Vec<starling_proto::purge::Entry>,
-    ) -> Result<(), StorageError> {
+    async fn give(&self, after: Version, entries: Vec<starling_proto::purge::Entry>) -> io::Result<()> {
         // An epoch may start far into Raft's log, and the store's disk may be older than Raft's. Unavailable entries
         // are skipped.
         let is_behind = || {
@@ -173,15 +151,11 @@ impl Machine {
         let base = is_behind().then(|| self.log.catalog().base(&self.region));
         let since = if base.is_some() { 0 } else { after.index };
         let batch = Batch { region: self.region.clone(), since, after, base, entries };
-        self.log.apply(batch).await.map_err(refused)
+        self.log.apply(batch).await.map_err(io::Error::other)
     }
 
     /// Stores a snapshot unless a later one exists, and returns the stored one.
-    async fn keep(
-        &self,
-        kept: StoredSnapshot,
-        applied: Option<Applied>,
-    ) -> Result<StoredSnapshot, StorageError> {
+    async fn keep(&self, kept: StoredSnapshot, applied: Option<Applied>) -> io::Result<StoredSnapshot> {
         let keeping = Arc::clone(&self.keeping);
         let write = move |disk: &Disk| {
             let _alone = (keeping.lock(), disk.purging.lock());
@@ -201,63 +175,70 @@ impl Machine {
             disk.write(writes, true)?;
             Ok(further.unwrap_or(kept))
         };
-        self.disk.run(write).await.map_err(writing)
+        self.disk.run(write).await
     }
 
-    async fn remember(&self) -> Result<(), StorageError> {
+    /// Answers the proposers once the entries are durable in the node's logs.
+    async fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+        let (entries, proposers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+        let mut next = self.applied.clone();
+        let versions = Vec::from_iter(entries.iter().map(|entry| next.pass(entry)));
+        self.give_all(&mut self.applied.clone(), entries).await?;
+        self.applied = next;
+        self.remember().await?;
+        for (proposer, version) in proposers.into_iter().zip(versions) {
+            if let Some(proposer) = proposer {
+                proposer.send(version);
+            }
+        }
+        Ok(())
+    }
+
+    async fn remember(&self) -> io::Result<()> {
         let applied = self.applied.clone();
         let write = move |disk: &Disk| {
             let mut writes = Writes::default();
             disk.set(&mut writes, Name::Applied, &applied)?;
             disk.write(writes, false)
         };
-        self.disk.run(write).await.map_err(writing)
+        self.disk.run(write).await
     }
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Members), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Members)> {
         Ok((self.applied.last, self.applied.members.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Version>, StorageError>
+    /// Raft passes all that was committed during the last call, so that the store syncs a burst once.
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut entries: Vec<_> = entries.into_iter().collect();
-        let mut next = self.applied.clone();
-        let versions = entries.iter().map(|entry| next.pass(entry)).collect();
-        if let Some(last) = next.last.filter(|last| self.given < Some(*last)) {
-            self.disk.syncing.done(last).await.map_err(writing)?;
-            entries.extend(self.committed_after(last).await?);
-            let mut ahead = self.applied.clone();
-            self.give_all(&mut ahead, entries).await?;
-            self.given = ahead.last;
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some((entry, proposer)) = entries.try_next().await? {
+            if let EntryPayload::Normal(proposed) = &entry.payload {
+                bytes += proposed.change.text_bytes();
+            }
+            batch.push((entry, proposer));
+            if batch.len() == BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX {
+                self.apply_batch(std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
         }
-        self.applied = next;
-        self.remember().await?;
-        Ok(versions)
+        self.apply_batch(batch).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
         reach(RareBranch::InstalledSnapshot);
-        let bytes = snapshot.into_inner();
-        let base: Base = codec::decode(&bytes).map_err(refused)?;
+        let base: Base = codec::decode(&bytes).map_err(io::Error::other)?;
         let applied = Applied { last: meta.last_log_id, members: meta.last_membership.clone() };
         if let Some(last) = applied.last {
             let to = version(applied.epoch(), last.index);
@@ -269,24 +250,20 @@ impl RaftStateMachine<Types> for Machine {
         self.keep(StoredSnapshot { meta: meta.clone(), base: bytes }, Some(applied)).await.map(drop)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let kept: Option<StoredSnapshot> =
-            self.disk.run(|disk| disk.get(Name::Snapshot)).await.map_err(reading)?;
-        Ok(kept.map(|StoredSnapshot { meta, base }| Snapshot { meta, snapshot: Box::new(Cursor::new(base)) }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        let kept: Option<StoredSnapshot> = self.disk.run(|disk| disk.get(Name::Snapshot)).await?;
+        Ok(kept.map(|StoredSnapshot { meta, base }| Snapshot { meta, snapshot: base }))
     }
 }
 
 impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
-        let Applied { last, members } = self.applied.clone();
-        let id = last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
-        let meta = SnapshotMeta { last_log_id: last, last_membership: members, snapshot_id: id };
-        let base = codec::encode(&self.log.catalog().base(&self.region)).map_err(refused)?;
-        let StoredSnapshot { meta, base } = self.keep(StoredSnapshot { meta, base }, None).await?;
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(base)) })
-    }
-}
+    type SnapshotData = Vec<u8>;
 
-fn refused(why: String) -> StorageError {
-    StorageIOError::write_state_machine(&io::Error::other(why)).into()
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let Applied { last, members } = self.applied.clone();
+        let meta = SnapshotMeta { last_log_id: last, last_membership: members };
+        let base = codec::encode(&self.log.catalog().base(&self.region)).map_err(io::Error::other)?;
+        let StoredSnapshot { meta, base } = self.keep(StoredSnapshot { meta, base }, None).await?;
+        Ok(Snapshot { meta, snapshot: base })
+    }
 }

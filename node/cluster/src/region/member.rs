@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Config, LeaderId, ServerState, SnapshotPolicy};
+use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 use starling_base::{
     clock::{self, Clock},
@@ -34,14 +34,14 @@ use super::{
     GroupStatus, Log, Settings, Storage, Tuning,
     disk::{Disk, Name, Retained},
     form::Forming,
-    heads::Reads,
     lead::Leading,
+    locks::Locks,
     machine::Machine,
     network::Network,
     pieces::Incoming,
     stopping::Stopping,
     storage::LogStore,
-    types::{Entry, MemberInfo, Metrics, Raft, end, id_and_epoch, version},
+    types::{LeaderId, MemberInfo, Metrics, Raft, end, id_and_epoch, version},
     wire::{Promise, Wire},
 };
 
@@ -101,10 +101,10 @@ pub(super) struct Member {
     /// The members that this node, as their leader, knows to be shutting down.
     pub stopping: Mutex<HashMap<NodeId, Stopping>>,
     pub unreached_by: Mutex<Vec<NodeId>>,
-    /// Writes share this lock, and a transfer of leadership holds it alone.
-    pub writing: Arc<tokio::sync::RwLock<()>>,
-    /// A write holds the lock of its key until its outcome is known.
-    pub key_locks: Mutex<HashMap<u128, Arc<tokio::sync::Mutex<()>>>>,
+    /// When this node last gave up the leadership, or its disk stalled.
+    pub unfit_at: Mutex<Option<Instant>>,
+    /// A write holds its locks until its outcome is known.
+    pub locks: Locks,
     pub proposal_permits: Semaphore,
     /// Proposals on their way to other nodes.
     pub forwards: Semaphore,
@@ -126,17 +126,16 @@ pub(super) struct Running {
     pub is_newcomer: Arc<AtomicBool>,
     /// The greatest epoch that was promised.
     pub promised: Arc<AtomicU64>,
-    /// When this node last accepted a leader's message. Raft keeps naming the last leader until another node campaigns.
-    pub led: Arc<Mutex<Option<Instant>>>,
     /// The latest leader whose message has arrived, even if Raft has not handled it yet.
-    pub latest_leader: watch::Sender<Option<LeaderId<NodeId>>>,
-    pub reads: Arc<Reads>,
-    /// Entries that went ahead of their message.
+    pub latest_leader: watch::Sender<Option<LeaderId>>,
+    /// The parts of a snapshot, or of entries that went ahead of their message.
     pub incoming: Arc<Mutex<Incoming>>,
     /// Cancelled when this log diverges from that of a rolled-back leader.
     pub overwritten: CancellationToken,
     /// Cancelled when the group has gone on without this node, and has no place for it.
     pub dismissed: CancellationToken,
+    /// Cancelled when Raft ends, so that no call keeps the disk open.
+    pub ended: CancellationToken,
 }
 
 enum Ended {
@@ -152,12 +151,21 @@ enum Ended {
 
 impl Running {
     pub fn metrics(&self) -> Metrics {
-        self.raft.metrics().borrow().clone()
+        self.with_metrics(Metrics::clone)
     }
 
-    /// Reads the metrics without a copy. `read` must take no lock, since Raft waits for it.
+    /// Reads the metrics without a copy. `read` must be brief, since Raft waits for it.
     pub fn with_metrics<T>(&self, read: impl FnOnce(&Metrics) -> T) -> T {
-        read(&self.raft.metrics().borrow())
+        read(&self.raft.metrics().borrow_watched())
+    }
+
+    /// Waits until the metrics satisfy `holds`, which must be brief too. It is `None` if Raft ends first.
+    pub async fn until(&self, holds: impl Fn(&Metrics) -> bool) -> Option<()> {
+        let mut metrics = self.raft.metrics();
+        while !holds(&metrics.borrow_watched()) {
+            metrics.changed().await.ok()?;
+        }
+        Some(())
     }
 
     pub fn group_id(&self) -> Option<u64> {
@@ -174,12 +182,6 @@ impl Running {
         self.with_metrics(|metrics| {
             metrics.state == ServerState::Leader && self.later_leader(metrics).is_none()
         })
-    }
-
-    /// The entries that were sent ahead under this id, or the bytes received so far.
-    pub fn held(&self, id: u64) -> Result<Vec<Entry>, u64> {
-        let incoming = self.incoming.lock();
-        incoming.entries(id).ok_or_else(|| incoming.held(id))
     }
 
     /// The end of the log on disk. Raft's metrics can lag by thousands of queued entries. Returns `None` if Raft has
@@ -276,10 +278,11 @@ impl Member {
             let ended = match self.start(disk).await {
                 Ok(running) => {
                     let closed = running.disk.closed();
-                    let raft = running.raft.clone();
+                    let (raft, calls) = (running.raft.clone(), running.ended.clone());
                     *self.running.lock() = Some(running.clone());
                     let ended = self.supervise(running, &stop).await;
                     *self.running.lock() = None;
+                    calls.cancel();
                     if matches!(ended, Ended::Hung) {
                         self.fail(format!("the disk of {} does not answer", self.settings.dir.display()));
                         stop.run_until_cancelled(self.end(raft, closed.clone())).await;
@@ -372,17 +375,16 @@ impl Member {
         };
         machine.refill().await?;
         self.is_lost.store(self.is_rolled_back_alone(&machine, &disk).await?, Relaxed);
-        let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
+        let ended = CancellationToken::new();
         let network = Network {
-            wire,
-            disk: Arc::clone(&disk),
-            superseded,
+            wire: Arc::clone(&self.wire),
+            superseded: self.superseded.clone(),
             status: self.status.subscribe(),
-            learner_pause: self.settings.election * 2 / 5,
+            election: self.settings.election,
+            ended: ended.clone(),
         };
         let config = Arc::new(self.config().validate().map_err(io::Error::other)?);
-        let log =
-            LogStore { disk: Arc::clone(&disk), me: self.settings.me, sync_limit: self.settings.election };
+        let log = LogStore { disk: Arc::clone(&disk) };
         let raft = Raft::new(self.settings.me, config, network, log, machine).await;
         let raft = raft.map_err(|error| io::Error::other(error.to_string()))?;
         Ok(Running {
@@ -392,12 +394,11 @@ impl Member {
             group_id_min,
             is_newcomer: Arc::new(AtomicBool::new(is_newcomer)),
             promised: Arc::new(AtomicU64::new(promised)),
-            led: Arc::default(),
             latest_leader: watch::Sender::default(),
-            reads: Arc::default(),
             incoming: Arc::default(),
             overwritten: CancellationToken::new(),
             dismissed: CancellationToken::new(),
+            ended,
         })
     }
 
@@ -414,7 +415,7 @@ impl Member {
 
     fn config(&self) -> Config {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let heartbeat_ms = millis(self.settings.heartbeat);
+        let heartbeat_ms = millis((self.settings.heartbeat * 3 / 2).min(self.settings.election / 3));
         let election = election_timeout_ms(heartbeat_ms, millis(self.settings.election));
         let Tuning { snapshot_every, keep, .. } = self.tuning;
         Config {
@@ -430,6 +431,10 @@ impl Member {
             purge_batch_size: 64.min(keep.max(1)),
             // The periodic work allows each campaign.
             enable_elect: false,
+            enable_pre_vote: Some(true),
+            // A former leader must win a later term in the usual way, since its disk may be an old copy.
+            enable_leader_restore: Some(false),
+            allow_log_reversion: Some(true),
             ..Config::default()
         }
     }
@@ -440,10 +445,11 @@ impl Member {
         let mut latest_leader = running.latest_leader.subscribe();
         let work = self.work(running.clone());
         let hung = self.until_hung(&running.disk);
-        tokio::pin!(work, hung);
+        let nearest = self.seek_nearest_leader(&running);
+        tokio::pin!(work, hung, nearest);
         loop {
             self.publish(&running, &metrics.borrow_and_update());
-            if let Err(fatal) = &metrics.borrow().running_state {
+            if let Err(fatal) = &metrics.borrow_watched().running_state {
                 return Ended::Failed(fatal.to_string());
             }
             let by = *superseded.borrow_and_update();
@@ -461,6 +467,7 @@ impl Member {
                 () = running.dismissed.cancelled() => return Ended::Dismissed,
                 () = &mut hung => return Ended::Hung,
                 () = &mut work => {}
+                () = &mut nearest => {}
             }
         }
     }
@@ -519,7 +526,7 @@ impl Member {
             term: later_leader.map_or(metrics.current_term, |leader| leader.term),
             epoch,
             voters,
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             names: membership.nodes().map(|(id, member_info)| (*id, member_info.name.clone())).collect(),
             committed: metrics.last_applied.map(|last| version(epoch, last.index)),
             problem,
@@ -554,7 +561,7 @@ impl Member {
 /// The bounds of Raft's election timeout that make a node campaign after `silence_ms`.
 ///
 /// A follower campaigns after the leader's lease (the upper bound) plus its timeout, which is 100 to 120 % of
-/// `silence_ms`. A candidate retries after the timeout alone, and its votes must arrive within the lower bound.
+/// `silence_ms`. A candidate retries after the timeout alone.
 pub(super) fn election_timeout_ms(heartbeat_ms: u64, silence_ms: u64) -> Range<u64> {
     let min = (silence_ms / 5 * 2).max(heartbeat_ms + 1);
     min..silence_ms.saturating_sub(min).max(min + 1)

@@ -7,13 +7,13 @@
 //! | --- | --- |
 //! | [`member`], [`stall`] | runs Raft, and restarts it after a failure or a hung disk |
 //! | [`form`], [`lead`] | bootstrap; periodic work of leaders and followers |
-//! | [`propose`], [`heads`], [`calls`] | proposals; the read index; calls from members |
-//! | [`elections`], [`stopping`] | who may campaign and lead; the hand-over of votes |
+//! | [`propose`], [`locks`], [`heads`], [`calls`] | proposals, and which take turns; the read index; calls from members |
+//! | [`elections`], [`transfer`], [`stopping`] | who may campaign and lead; the hand-over of the leadership, and of votes |
 //! | [`release`], [`recover`] | removal of members; a new group from survivors |
-//! | [`types`], [`runtime`], [`tuning`] | openraft's types, its tasks and chance; limits |
+//! | [`types`], [`runtime`], [`tuning`] | openraft's types, its tasks; limits |
 //! | [`database`], [`rocks`] | what the group needs of a disk; RocksDB |
 //! | [`disk`], [`storage`], [`syncing`], [`machine`] | the durable state, the log store, group commit, the state machine |
-//! | [`wire`], [`network`], [`pieces`], [`codec`] | messages, transport, chunking, encoding |
+//! | [`wire`], [`network`], [`pipeline`], [`pieces`], [`codec`] | messages, transport, appends in flight, chunks, encoding |
 
 mod calls;
 mod codec;
@@ -23,11 +23,13 @@ mod elections;
 mod form;
 mod heads;
 mod lead;
+mod locks;
 mod machine;
 mod member;
 mod metrics;
 mod network;
 mod pieces;
+mod pipeline;
 mod propose;
 mod recover;
 mod release;
@@ -41,6 +43,7 @@ mod syncing;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
+mod transfer;
 mod tuning;
 mod types;
 mod wire;
@@ -188,8 +191,8 @@ impl Group {
             is_stopping: false.into(),
             stopping: Mutex::default(),
             unreached_by: Mutex::default(),
-            writing: Arc::default(),
-            key_locks: Mutex::default(),
+            unfit_at: Mutex::default(),
+            locks: locks::Locks::default(),
             proposal_permits: Semaphore::new(PROPOSALS_MAX),
             forwards: Semaphore::new(FORWARDS_MAX),
             released: Mutex::default(),

@@ -1,301 +1,265 @@
 //! Raft's messages to other members.
+//!
+//! A late answer counts: no call ends with the heartbeat interval, and heartbeats travel beside the entries.
 
 #![allow(clippy::result_large_err, reason = "the errors are those of openraft")]
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join;
+use futures_util::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::BoxStream};
 use openraft::{
-    Vote,
-    error::{InstallSnapshotError, NetworkError, RPCError, RaftError, Unreachable},
-    network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory},
+    OptionalSend,
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+        AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
         VoteRequest, VoteResponse,
     },
 };
 use starling_proto::NodeId;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     GroupStatus,
-    disk::Disk,
-    pieces::{Outgoing, PieceSizer},
-    types::{LogId, MemberInfo, Types},
-    wire::{Lost, Request, Response, Wire, ask},
+    pieces::SnapshotChunk,
+    pipeline::pipelined,
+    types::{Append, LogId, MemberInfo, Snapshot, Types, Vote},
+    wire::{Appended, Lost, Request, Response, Wire, ask},
 };
 
-/// The backoff for an unreachable member.
-const PAUSE: Duration = Duration::from_millis(200);
-/// A vote is on two disks before it is answered.
-const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// With more learners than this, they get only the heartbeats that they need to know their leader.
-pub(super) const FEW_LEARNERS: usize = 4;
-/// The backoff for one of many learners.
-const LEARNER_PAUSE: starling_proto::Backoff = starling_proto::Backoff::from_millis(200, 2_000);
+/// The pauses before a voter or a learner is called again after a failure.
+const VOTER_PAUSE: starling_proto::Backoff = starling_proto::Backoff::from_millis(200, 200);
+const LEARNER_PAUSE: starling_proto::Backoff = starling_proto::Backoff::from_millis(200, 1_000);
+/// The slowest path on which every message arrives in time.
+const BYTES_PER_MS_MIN: u64 = 32;
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(20);
+const CHUNK_BYTES: usize = 512 << 10;
 
-type Failed<E = RaftError<NodeId>> = RPCError<NodeId, MemberInfo, E>;
+pub(super) type Failed = RPCError<Types>;
 
 /// Makes the connections of a group's members.
+#[derive(Clone)]
 pub(super) struct Network {
     pub wire: Arc<dyn Wire>,
-    pub disk: Arc<Disk>,
     /// The id of a superseding group that a peer reported.
     pub superseded: watch::Sender<u64>,
     pub status: watch::Receiver<GroupStatus>,
-    /// The time for which one of many learners need not hear the same again.
-    pub learner_pause: Duration,
+    /// The election timeout. A member has this long to answer a short message.
+    pub election: Duration,
+    /// Raft awaits its calls even after its shutdown, and would keep the disk open.
+    pub ended: CancellationToken,
 }
 
 /// Raft's client for one member.
 pub(super) struct PeerClient {
-    channel: Channel,
-    sizer: PieceSizer,
-    /// Entries that go ahead of their message.
-    outgoing: Option<Outgoing>,
-    /// Sends the next message unsplit, because older releases refuse pieces.
-    goes_whole: bool,
-    status: watch::Receiver<GroupStatus>,
-    learner_pause: Duration,
-    /// The last heartbeat and when it was sent, if the member has accepted it and nothing else has followed.
-    accepted: Option<(Heartbeat, Instant)>,
-    /// Whether Raft has given up the last message before its answer came.
-    is_unanswered: bool,
-}
-
-/// All that a heartbeat says.
-#[derive(PartialEq)]
-struct Heartbeat {
-    vote: Vote<NodeId>,
-    last: Option<LogId>,
-    committed: Option<LogId>,
-}
-
-/// Sends requests to one member.
-struct Channel {
+    network: Network,
     to: NodeId,
     group_id: u64,
-    /// The local log's epoch when this channel was created.
+    /// The local log's epoch when this client was created.
     epoch: u64,
-    wire: Arc<dyn Wire>,
-    disk: Arc<Disk>,
-    superseded: watch::Sender<u64>,
+    sends_heartbeats: bool,
+    last_heartbeat: Option<Instant>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = PeerClient;
 
-    async fn new_client(&mut self, to: NodeId, member_info: &MemberInfo) -> PeerClient {
-        let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
-        let disk = Arc::clone(&self.disk);
-        let channel =
-            Channel { to, group_id: member_info.group_id, epoch: member_info.epoch, wire, disk, superseded };
+    async fn new_client(
+        &mut self,
+        to: NodeId,
+        &MemberInfo { group_id, epoch, .. }: &MemberInfo,
+    ) -> PeerClient {
         PeerClient {
-            channel,
-            sizer: PieceSizer::default(),
-            outgoing: None,
-            goes_whole: false,
-            status: self.status.clone(),
-            learner_pause: self.learner_pause,
-            accepted: None,
-            is_unanswered: false,
-        }
-    }
-}
-
-impl Channel {
-    async fn ask<E: std::error::Error>(
-        &self,
-        request: &Request,
-        timeout: Duration,
-    ) -> Result<Response, Failed<E>> {
-        match ask(&*self.wire, self.to, request, timeout).await {
-            Ok(Response::Superseded(by)) => {
-                self.superseded.send_if_modified(|known| std::mem::replace(known, by.max(*known)) < by);
-                Err(unreachable(format!("the group {by} has superseded this one")))
-            }
-            Ok(Response::No(why)) => Err(unreachable(why)),
-            Ok(response) => Ok(response),
-            Err(lost @ Lost { may_have_arrived: false, .. }) => Err(unreachable(lost.why)),
-            Err(lost) => Err(RPCError::Network(NetworkError::new(&lost))),
+            network: self.clone(),
+            to,
+            group_id,
+            epoch,
+            sends_heartbeats: false,
+            last_heartbeat: None,
         }
     }
 
-    async fn append(
-        &self,
-        rpc: AppendEntriesRequest<Types>,
-        timeout: Duration,
-    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        match self.ask(&Request::Append(self.group_id, rpc), timeout).await? {
-            Response::Append(response) => Ok(response),
-            _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
-        }
+    async fn new_heartbeat_client(&mut self, to: NodeId, member_info: &MemberInfo) -> PeerClient {
+        PeerClient { sends_heartbeats: true, ..self.new_client(to, member_info).await }
     }
 }
 
 impl PeerClient {
-    async fn append(
-        &mut self,
-        mut rpc: AppendEntriesRequest<Types>,
-        limit: Duration,
-    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        rpc.leader_commit = self.channel.disk.syncing.visible(rpc.leader_commit);
-        if rpc.entries.is_empty() {
-            return self.beat(rpc, limit).await;
-        }
-        self.accepted = None;
-        if !self.outgoing.as_ref().is_some_and(|outgoing| outgoing.begins(&rpc.entries)) {
-            self.outgoing = Outgoing::new(&rpc.entries).map_err(unreachable)?;
-        }
-        let length = self.outgoing.as_ref().map_or(0, Outgoing::len);
-        let goes_whole = std::mem::take(&mut self.goes_whole);
-        // Raft accepts no partial success at the start of a log, where entries are short anyway.
-        if length > self.sizer.bytes && rpc.prev_log_id.is_some() && !goes_whole {
-            return self.append_in_pieces(rpc, limit).await;
-        }
-        self.sizer.begin();
-        let response = self.channel.append(rpc, limit).await;
-        if !matches!(response, Err(RPCError::Network(_))) {
-            self.sizer.end(length);
-        }
-        response
-    }
-
-    /// No quorum counts a learner, so Raft may as well get the answer that the same heartbeat has just had.
-    async fn beat(
-        &mut self,
-        rpc: AppendEntriesRequest<Types>,
-        limit: Duration,
-    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        let heartbeat = Heartbeat { vote: rpc.vote, last: rpc.prev_log_id, committed: rpc.leader_commit };
-        let is_repeated = self
-            .accepted
-            .as_ref()
-            .is_some_and(|(last, sent)| *last == heartbeat && sent.elapsed() < self.learner_pause);
-        if is_repeated && self.is_one_of_many_learners() {
-            return Ok(AppendEntriesResponse::Success);
-        }
-
-        self.accepted = None;
-        let sent = Instant::now();
-        let response = self.channel.append(rpc, limit).await?;
-        self.accepted = matches!(response, AppendEntriesResponse::Success).then_some((heartbeat, sent));
-        Ok(response)
-    }
-
-    fn is_one_of_many_learners(&self) -> bool {
-        let learners = &self.status.borrow().learners;
-        learners.len() > FEW_LEARNERS && learners.contains(&self.channel.to)
-    }
-
-    /// Sends pieces for half of the timeout, along with heartbeats. Raft calls again until the message that refers to
-    /// the pieces has been answered.
-    async fn append_in_pieces(
-        &mut self,
-        mut rpc: AppendEntriesRequest<Types>,
-        limit: Duration,
-    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        let Self { channel, sizer, outgoing, goes_whole, .. } = self;
-        let wanted = rpc.entries.pop().map(|last| last.log_id);
-        rpc.entries.clear();
-        let Some(sent) = outgoing else { return channel.append(rpc, limit).await };
-        if sent.next(1).is_none() {
-            let response = channel.ask(&Request::AppendHeld(channel.group_id, rpc, sent.id), limit).await?;
-            let last = Some(sent.last);
-            return match response {
-                Response::Append(AppendEntriesResponse::Success) => {
-                    *outgoing = None;
-                    Ok(match last == wanted {
-                        true => AppendEntriesResponse::Success,
-                        false => AppendEntriesResponse::PartialSuccess(last),
-                    })
-                }
-                Response::Append(response) => Ok(response),
-                Response::Held(held) => {
-                    sent.has(held);
-                    Err(unreachable("the peer lost a part of the entries".to_owned()))
-                }
-                _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
-            };
-        }
-        let (begun, before) = (Instant::now(), rpc.prev_log_id);
-        let push = async {
-            while let Some(piece) = sent.next(sizer.bytes).filter(|_| begun.elapsed() < limit / 2) {
-                let length = piece.bytes.len();
-                sizer.begin();
-                let response =
-                    channel.ask::<RaftError<NodeId>>(&Request::Piece(channel.group_id, piece), limit).await?;
-                sizer.end(length);
-                let Response::Held(held) = response else {
-                    return Err(unreachable("the peer sent an unexpected reply".to_owned()));
-                };
-                sent.has(held);
+    async fn ask(&self, request: &Request, timeout: Duration) -> Result<Response, Failed> {
+        let Network { wire, superseded, ended, .. } = &self.network;
+        match ended.run_until_cancelled(ask(&**wire, self.to, request, timeout)).await {
+            Some(Ok(Response::Superseded(by))) => {
+                superseded.send_if_modified(|known| std::mem::replace(known, by.max(*known)) < by);
+                Err(unreachable(format!("the group {by} has superseded this one")))
             }
-            Ok(())
+            Some(Ok(response)) => Ok(response),
+            Some(Err(lost @ Lost { may_have_arrived: false, .. })) => Err(unreachable(lost.why)),
+            Some(Err(lost)) => Err(RPCError::Network(NetworkError::new(&lost))),
+            None => Err(unreachable("the group has ended".to_owned())),
+        }
+    }
+
+    async fn append(&self, rpc: Append, timeout: Duration) -> Result<AppendResult<Types>, Failed> {
+        let (before, last) = (rpc.prev_log_id, rpc.last_log_id());
+        match (self.ask(&Request::Append(self.group_id, rpc), timeout).await?, before) {
+            (Response::Append(Appended::Success), _) => Ok(Ok(last)),
+            (Response::Append(Appended::HigherVote(vote)), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (Response::Append(Appended::Conflict), Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            (other, _) => Err(refusal(other)),
+        }
+    }
+
+    /// Passes the leadership to an earlier release, which would campaign at once, and lose with a shorter log.
+    async fn elect_once_it_has(&self, last: Option<LogId>) -> Result<(), Failed> {
+        let (timeout, began) = (self.network.election, Instant::now());
+        let end = last.map_or(0, |last| last.index + 1);
+        while began.elapsed() < timeout {
+            match self.ask(&Request::State, timeout).await? {
+                Response::State(state) if state.last.is_some_and(|there| there.index >= end) => {
+                    return self.ask(&Request::Elect(self.group_id), timeout).await.map(drop);
+                }
+                Response::State(_) => sleep(ASK_AGAIN_AFTER).await,
+                other => return Err(refusal(other)),
+            }
+        }
+        Err(unreachable("the successor has not caught up".to_owned()))
+    }
+
+    fn is_learner(&self) -> bool {
+        self.network.status.borrow().learners.contains(&self.to)
+    }
+}
+
+impl RaftNetworkV2<Types> for PeerClient {
+    type SnapshotData = Vec<u8>;
+
+    /// Only heartbeats come here. The next one waits for this one, and must still be in time.
+    async fn append_entries(&mut self, rpc: Append, _: RPCOption) -> Result<AppendResult<Types>, Failed> {
+        let election = self.network.election;
+        // No quorum counts a learner, so it gets only those that it needs to know its leader.
+        if self.is_learner() && self.last_heartbeat.is_some_and(|last| last.elapsed() < election / 3) {
+            return Err(unreachable("the learner has just had a heartbeat".to_owned()));
+        }
+        self.last_heartbeat = Some(Instant::now());
+        self.append(rpc, election * 3 / 4).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        messages: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, Failed>>, Failed>>
+    where
+        S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
+    {
+        if self.sends_heartbeats {
+            return openraft::network::stream_append_sequential(self, messages, option);
+        }
+        let client = &*self;
+        let send =
+            move |rpc, bytes| client.append(rpc, client.network.election + time_to_send(bytes)).boxed();
+        std::future::ready(Ok(pipelined(messages, send).boxed())).boxed()
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        Snapshot { meta, snapshot }: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let transfer = rand::random::<u64>().to_string();
+        let send = async {
+            let mut rest = &snapshot[..];
+            loop {
+                let at = (snapshot.len() - rest.len()) as u64;
+                let bytes = rest.split_off(..rest.len().min(CHUNK_BYTES)).unwrap_or_default().to_vec();
+                let timeout = option.hard_ttl() + time_to_send(bytes.len());
+                let chunk = SnapshotChunk {
+                    vote,
+                    last_log_id: meta.last_log_id,
+                    last_membership: meta.last_membership.clone(),
+                    transfer: transfer.clone(),
+                    at,
+                    bytes,
+                    is_last: rest.is_empty(),
+                };
+                match self.ask(&Request::Snapshot(self.group_id, chunk), timeout).await? {
+                    Response::Snapshot(theirs) if theirs > vote || rest.is_empty() => {
+                        return Ok(SnapshotResponse::new(theirs));
+                    }
+                    Response::Snapshot(_) => {}
+                    other => return Err(refusal(other)),
+                }
+            }
         };
-        let (led, pushed) = join(channel.append(rpc, limit), push).await;
-        match led? {
-            AppendEntriesResponse::Success => {}
-            response => return Ok(response),
-        }
-        *goes_whole = matches!(pushed, Err(RPCError::Unreachable(_)));
-        pushed.map(|()| AppendEntriesResponse::PartialSuccess(before))
-    }
-}
-
-impl RaftNetwork<Types> for PeerClient {
-    /// Raft repeats a message that has timed out at once, and pauses only for an unreachable member. A leader that is too
-    /// busy to read the answers of many learners would thus stay so.
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        if std::mem::take(&mut self.is_unanswered) && self.is_one_of_many_learners() {
-            return Err(unreachable("the learner did not answer in time".to_owned()));
-        }
-        self.is_unanswered = true;
-        let response = self.append(rpc, option.hard_ttl()).await;
-        self.is_unanswered = matches!(response, Err(RPCError::Network(_)));
-        response
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        rpc: InstallSnapshotRequest<Types>,
-        option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<NodeId>, Failed<RaftError<NodeId, InstallSnapshotError>>> {
-        match self.channel.ask(&Request::Snapshot(self.channel.group_id, rpc), option.hard_ttl()).await? {
-            Response::Snapshot(response) => Ok(response),
-            _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
+        tokio::select! {
+            sent = send => Ok(sent?),
+            closed = cancel => Err(closed.into()),
         }
     }
 
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<NodeId>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<NodeId>, Failed> {
-        let timeout = option.hard_ttl().max(VOTE_TIMEOUT_MIN);
-        match self
-            .channel
-            .ask(&Request::Vote(self.channel.group_id, self.channel.epoch, rpc), timeout)
-            .await?
-        {
+    async fn vote(&mut self, rpc: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, Failed> {
+        match self.ask(&Request::Vote(self.group_id, self.epoch, rpc.into()), self.network.election).await? {
             Response::Vote(response) => Ok(response),
-            _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
+            other => Err(refusal(other)),
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        if !self.is_one_of_many_learners() {
-            return Backoff::new(std::iter::repeat(PAUSE));
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, Failed> {
+        let (vote, timeout) = (rpc.vote, self.network.election);
+        if let Response::Vote(response) =
+            self.ask(&Request::PreVote(self.group_id, rpc.into()), timeout).await?
+        {
+            return Ok(response);
         }
-        Backoff::new((0..).map(|failures| LEARNER_PAUSE.after(failures)))
+        // An earlier release can only say whether it hears a leader.
+        match self.ask(&Request::Standing, timeout).await? {
+            Response::Standing(standing) if standing.is_led => Err(unreachable("it has a leader".to_owned())),
+            _ => Ok(VoteResponse::new(vote, None, true)),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        rpc: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, Failed> {
+        let (is_successor, last) = (*rpc.to_node_id() == self.to, rpc.last_log_id().copied());
+        let response = self.ask(&Request::Transfer(self.group_id, rpc), self.network.election).await?;
+        if is_successor && matches!(response, Response::No(_)) {
+            self.elect_once_it_has(last).await?;
+        }
+        Ok(Ok(()))
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        let pause = if self.is_learner() { LEARNER_PAUSE } else { VOTER_PAUSE };
+        Some(Backoff::new((0..).map(move |failures| pause.after(failures))))
     }
 }
 
-fn unreachable<E: std::error::Error>(why: String) -> Failed<E> {
-    let lost = Lost { may_have_arrived: false, why };
-    RPCError::Unreachable(Unreachable::new(&lost))
+fn time_to_send(bytes: usize) -> Duration {
+    Duration::from_millis(bytes as u64 / BYTES_PER_MS_MIN)
+}
+
+fn refusal(response: Response) -> Failed {
+    match response {
+        Response::No(why) => unreachable(why),
+        _ => unreachable("the peer sent an unexpected reply".to_owned()),
+    }
+}
+
+fn unreachable(why: String) -> Failed {
+    RPCError::Unreachable(Unreachable::from_string(why))
 }

@@ -1,40 +1,33 @@
-//! Proposes changes, and transfers leadership.
+//! Proposes changes.
 //!
 //! A key is written once per epoch. The leader looks it up after applying all entries of earlier terms, and locks it
 //! until the write's outcome is known or the term ends.
 //!
-//! Proposals wait during a transfer, so that the successor has the whole log. An entry carries the later of the
-//! proposer's and the leader's time, so that a slow clock cannot expire a purge early.
+//! An entry carries the later of the proposer's and the leader's time, so that a slow clock cannot expire a purge early.
 
 use std::{
-    pin::pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use openraft::error::{ClientWriteError, RaftError};
-use starling_base::{channels::seen, tasks::Tasks};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use starling_base::tasks::Tasks;
 use starling_proto::{
     Backoff, NodeId, UnixMs,
     members::Status,
     purge::{Change, EntryId, Version},
-    roster,
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
 use tokio::{
-    sync::{OwnedMutexGuard, oneshot},
-    time::{Instant, sleep, timeout, timeout_at},
+    sync::oneshot,
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
-    HAND_OVER_TIMEOUT,
     member::{Member, PROPOSALS_MAX, Running},
-    types::{Proposed, id_and_epoch},
-    wire::{Request, Response, ask},
+    types::Proposed,
 };
 
-/// A reserved key whose lock serialises catalog changes, so that together they respect the catalog's limits.
-const CATALOG: u128 = 0;
 /// The pause between attempts. It doubles while no leader is known.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
@@ -57,14 +50,6 @@ enum Attempt {
     },
 }
 
-struct StayOnDrop<'a>(&'a Member);
-
-impl Drop for StayOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.stay();
-    }
-}
-
 impl Member {
     pub async fn propose(
         self: &Arc<Self>,
@@ -76,7 +61,7 @@ impl Member {
             let why = format!("{text_bytes} bytes of text are more than {}", Change::TEXT_BYTES_MAX);
             return Err(NotCommitted::Refused(why));
         }
-        if proposal.key == CATALOG {
+        if proposal.key == 0 {
             return Err(NotCommitted::Refused("the proposal has no key".to_owned()));
         }
         if self.has_only_caches() {
@@ -239,22 +224,19 @@ impl Member {
 
     /// Writes the proposal as the leader, unless its key is already in the log.
     async fn write(self: &Arc<Self>, running: &Running, proposal: &Proposal, deadline: Instant) -> Attempt {
-        let Some(held) = self.lock_key(proposal.key, deadline).await else {
+        let Ok(key_lock) = timeout_at(deadline, self.locks.proposal(proposal.key)).await else {
             return Attempt::Not {
                 may_be_written: true,
                 why: "a proposal with the same key is in progress".to_owned(),
             };
         };
         if !self.is_current(running, deadline).await {
-            self.unlock_key(proposal.key, held);
             return not("the leader has not yet applied what was committed before it");
         }
         let known = self.known_head();
-        let (term, silent_ms) =
-            running.with_metrics(|metrics| (metrics.current_term, metrics.millis_since_quorum_ack));
+        let term = running.with_metrics(|metrics| metrics.current_term);
         let epoch = running.epoch();
         if self.is_lost.load(Relaxed) || self.has_lost(known, running).await {
-            self.unlock_key(proposal.key, held);
             return not(match known.map(|known| known.epoch) > epoch {
                 true => {
                     "the region's log has a later epoch than this group, and its next epoch has not begun"
@@ -262,71 +244,54 @@ impl Member {
                 false => "entries of the region's log are lost, and its next epoch has not begun",
             });
         }
-        let patience = 2 * u64::try_from(self.settings.election.as_millis()).unwrap_or(u64::MAX);
-        if silent_ms.is_some_and(|silent| silent > patience) {
-            self.unlock_key(proposal.key, held);
-            return not("the leader cannot reach a majority of the voters");
-        }
         // An entry of an earlier epoch may have been lost.
         let found = self.log.find(proposal.key).filter(|(version, _)| Some(version.epoch) == epoch);
         if let Some((version, at_ms)) = found {
-            self.unlock_key(proposal.key, held);
             return Attempt::Done(self.committed(version, at_ms));
         }
         let Proposal { key, at_ms, ref change, .. } = *proposal;
         // Purges expire by this time, so a proposer's slow clock must not shorten their retention.
         let at_ms = at_ms.max(self.clock.wall_ms());
-        let setting = match change {
-            // All nodes of a new mesh enrol at once. One by one, each would cost the whole mesh a round of pushes. The few
-            // that are under way cannot take the roster far beyond its limit.
-            Change::Record(record, _)
-                if record.kind == roster::NODE && self.log.catalog().admits(change).is_ok() =>
-            {
-                None
-            }
-            Change::Service(_) | Change::Record(..) => match self.make_room(change, deadline).await {
-                Ok(setting) => Some(setting),
-                Err(attempt) => {
-                    self.unlock_key(key, held);
-                    return attempt;
-                }
-            },
-            _ => None,
+        let Ok(catalog_lock) = timeout_at(deadline, self.locks.catalog(change, &*self.log)).await else {
+            return not("another change of the catalog is under way");
         };
-        // This comes last, so that a transfer need not wait for the queue of changes to the catalog.
-        let still_leads = running.leads() && running.with_metrics(|metrics| metrics.current_term) == term;
-        let Some(writing) = Arc::clone(&self.writing).try_read_owned().ok().filter(|_| still_leads) else {
-            setting.into_iter().for_each(|setting| self.unlock_key(CATALOG, setting));
-            self.unlock_key(key, held);
-            return not("the leader is transferring its leadership");
-        };
+        if catalog_lock.is_some()
+            && let Err(why) = self.log.catalog().admits(change)
+        {
+            return Attempt::Never(NotCommitted::Refused(why));
+        }
+        if !running.leads() || running.with_metrics(|metrics| metrics.current_term) != term {
+            return not("the leader was replaced");
+        }
         let proposed = Proposed { change: change.clone(), key, at_ms };
-        let (member, raft) = (Arc::clone(self), running.raft.clone());
+        let (member, running) = (Arc::clone(self), running.clone());
         let (sender, response) = oneshot::channel();
         // The task outlives the caller, so that the key stays locked until the outcome is known or the term ends.
         self.tasks.start(async move {
             let began = Instant::now();
-            // openraft never answers a write that a later leader's snapshot has replaced.
-            let mut server = raft.server_metrics();
             let written = tokio::select! {
                 biased;
-                written = raft.client_write(proposed) => Some(written),
-                _ = seen(&mut server, |server| server.vote.leader_id.term > term) => None,
+                written = running.raft.client_write(proposed) => Some(written),
+                Some(()) = running.until(|metrics| metrics.current_term > term) => None,
             };
+            drop(running);
             if matches!(written, Some(Ok(_))) {
                 *member.latest_commit.lock() = began.elapsed();
             }
-            drop(writing);
-            if let Some(setting) = setting {
-                member.unlock_key(CATALOG, setting);
-            }
-            member.unlock_key(key, held);
+            drop((key_lock, catalog_lock));
             let _ = sender.send(written);
         });
         let unknown = |why: String| Attempt::Not { may_be_written: true, why };
         match timeout_at(deadline, response).await {
             Ok(Ok(Some(Ok(written)))) => Attempt::Done(self.committed(written.data, at_ms)),
-            Ok(Ok(None | Some(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))))) => {
+            Ok(Ok(Some(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))))) => {
+                not(match refusal.reason {
+                    ForwardReason::LeaseExpired => "the leader cannot reach a majority of the voters",
+                    ForwardReason::LeadershipTransfer => "the leader is transferring its leadership",
+                    _ => "the leader was replaced",
+                })
+            }
+            Ok(Ok(None | Some(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))))) => {
                 unknown("the leader was replaced".to_owned())
             }
             Ok(Ok(Some(Err(error)))) => unknown(error.to_string()),
@@ -335,43 +300,13 @@ impl Member {
         }
     }
 
-    /// Returns `None` at the deadline.
-    async fn lock_key(&self, key: u128, deadline: Instant) -> Option<OwnedMutexGuard<()>> {
-        let lock = Arc::clone(self.key_locks.lock().entry(key).or_default());
-        timeout_at(deadline, lock.lock_owned()).await.ok()
-    }
-
-    /// Serialises changes of services and records, and refuses those that exceed the catalog's limits.
-    async fn make_room(&self, change: &Change, deadline: Instant) -> Result<OwnedMutexGuard<()>, Attempt> {
-        let Some(setting) = self.lock_key(CATALOG, deadline).await else {
-            return Err(not("another change of the catalog is under way"));
-        };
-        match self.log.catalog().admits(change) {
-            Ok(()) => Ok(setting),
-            Err(why) => {
-                self.unlock_key(CATALOG, setting);
-                Err(Attempt::Never(NotCommitted::Refused(why)))
-            }
-        }
-    }
-
-    /// Releases the lock, and removes locks without waiters.
-    fn unlock_key(&self, key: u128, held: OwnedMutexGuard<()>) {
-        drop(held);
-        let mut key_locks = self.key_locks.lock();
-        if key_locks.get(&key).is_some_and(|lock| Arc::strong_count(lock) == 1) {
-            key_locks.remove(&key);
-        }
-    }
-
     /// Waits until the leader has applied an entry of its own term, and with it all that was committed before.
     async fn is_current(&self, running: &Running, deadline: Instant) -> bool {
-        let mut metrics = running.raft.metrics();
-        let applied = seen(&mut metrics, |metrics| {
+        let applied = running.until(|metrics| {
             let has = metrics.last_applied.map(|last| last.leader_id.term) == Some(metrics.current_term);
             has || metrics.state != openraft::ServerState::Leader
         });
-        let is_there = timeout_at(deadline, applied).await.is_ok_and(|applied| applied.is_ok());
+        let is_there = timeout_at(deadline, applied).await.is_ok_and(|applied| applied.is_some());
         is_there && running.leads()
     }
 
@@ -382,55 +317,6 @@ impl Member {
 
     fn no_quorum(&self, why: String) -> NotCommitted {
         NotCommitted::NoQuorum { region: self.settings.region.clone(), why }
-    }
-
-    pub fn is_leaving(&self) -> bool {
-        self.leaving.load(Relaxed) > 0
-    }
-
-    /// Takes back one [`Self::hand_over`]; another may be under way.
-    pub fn stay(&self) {
-        self.leaving.fetch_sub(1, Relaxed);
-    }
-
-    pub async fn step_down(&self) {
-        // A disk that hangs ends Raft and cancels this. The node must campaign again once its log is reopened.
-        let _stay = StayOnDrop(self);
-        self.hand_over(HAND_OVER_TIMEOUT).await;
-    }
-
-    pub async fn hand_over(&self, limit: Duration) {
-        self.leaving.fetch_add(1, Relaxed);
-        let Some(running) = self.running() else { return };
-        // The successor's first campaign deposes this leader, but can win only after the followers' leader leases
-        // expire.
-        running.raft.runtime_config().elect(false);
-        if !running.leads() || self.voters() == [self.settings.me] {
-            return;
-        }
-        let deadline = Instant::now() + limit;
-        // A successor that lacks an entry cannot win this node's vote. The queued lock already holds back new writes,
-        // also if those in progress outlast the wait.
-        let mut idle = pin!(self.writing.write());
-        let patience = if self.is_stalled() { Duration::ZERO } else { limit / 2 };
-        let _idle = timeout(patience, &mut idle).await;
-        let metrics = running.metrics();
-        let Some((group_id, _)) = id_and_epoch(metrics.membership_config.membership()) else { return };
-        let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
-        let reached = metrics.replication.iter().flatten();
-        let successors = reached.filter(|(id, _)| voters.contains(id) && **id != self.settings.me);
-        let mut successors: Vec<_> =
-            successors.map(|(id, reached)| (reached.map(|reached| reached.index), *id)).collect();
-        successors.sort_unstable_by(|a, b| b.cmp(a));
-        successors.sort_by_cached_key(|(_, id)| self.status_of(id));
-        for (_, successor) in successors {
-            let left = deadline.saturating_duration_since(Instant::now());
-            // A successor that is also leaving refuses.
-            let response = ask(&*self.wire, successor, &Request::Elect(group_id), left).await;
-            if matches!(response, Ok(Response::Yes)) || !running.leads() {
-                return;
-            }
-        }
     }
 }
 

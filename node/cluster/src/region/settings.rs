@@ -27,11 +27,11 @@ starling_proto::settings! {
         voters_max: usize = number::<usize>(1..=9)
             .rule("this is an odd number: one more voter survives no more losses", |voters| voters % 2 == 1)
             .default(5),
-        /// The leader sends heartbeats at this interval, and a member must answer within it.
+        /// The leader sends a heartbeat after one to one and a half of this time. A later answer counts too.
         heartbeat as "heartbeat_ms": Duration = duration().default("250ms"),
-        /// This is the election timeout, at least three heartbeats. Each node adds up to 20 % at random, plus 1.5
-        /// heartbeats. A vote must reach the disks of both sides within 40 % of it. A value near the round-trip time
-        /// between PoPs causes needless elections, which delay purges. With a long one, a dead leader delays them.
+        /// This is the election timeout, at least three heartbeats. Each node adds up to 20 % at random. It
+        /// should be five round trips between the region's voters or more, so the default suits up to 400 ms. A
+        /// shorter one causes needless elections, which delay purges. With a long one, a dead leader delays them.
         election as "election_ms": Duration = duration().default("2s"),
         /// A node trusts for this long, from 1 s to 1 h, that it knows the purges of every region. A purge that waits
         /// for `fenced` waits no longer. A node that is cut off for longer revalidates hits of services with `freshness

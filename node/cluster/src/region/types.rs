@@ -1,8 +1,10 @@
 //! The group's openraft types.
 
-use std::io::Cursor;
+use std::fmt;
 
-use openraft::StoredMembership;
+use openraft::type_config::alias::{
+    EntryOf, LeaderIdOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
+};
 use serde::{Deserialize, Serialize};
 use starling_proto::{
     NodeId, UnixMs,
@@ -15,6 +17,12 @@ pub(super) struct Proposed {
     pub change: Change,
     pub key: u128,
     pub at_ms: UnixMs,
+}
+
+impl fmt::Display for Proposed {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "proposal {:x}", self.key)
+    }
 }
 
 /// The data that a membership holds for each node.
@@ -36,20 +44,21 @@ openraft::declare_raft_types!(
         R = Version,
         NodeId = NodeId,
         Node = MemberInfo,
-        Entry = openraft::Entry<Types>,
-        SnapshotData = Cursor<Vec<u8>>,
         AsyncRuntime = super::runtime::Runtime,
 );
 
-pub(super) type Raft = openraft::Raft<Types>;
-pub(super) type Entry = openraft::Entry<Types>;
-pub(super) type LogId = openraft::LogId<NodeId>;
-pub(super) type Vote = openraft::Vote<NodeId>;
-pub(super) type Members = StoredMembership<NodeId, MemberInfo>;
+pub(super) type Raft = openraft::Raft<Types, super::machine::Machine>;
+pub(super) type Entry = EntryOf<Types>;
+pub(super) type LeaderId = LeaderIdOf<Types>;
+pub(super) type LogId = LogIdOf<Types>;
+pub(super) type Vote = VoteOf<Types>;
+pub(super) type Members = StoredMembershipOf<Types>;
 pub(super) type Membership = openraft::Membership<NodeId, MemberInfo>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<NodeId, MemberInfo>;
-pub(super) type Metrics = openraft::RaftMetrics<NodeId, MemberInfo>;
-pub(super) type StorageError = openraft::StorageError<NodeId>;
+pub(super) type SnapshotMeta = SnapshotMetaOf<Types>;
+/// Its data is an encoded `Base`.
+pub(super) type Snapshot = SnapshotOf<Types, Vec<u8>>;
+pub(super) type Metrics = openraft::RaftMetrics<Types>;
+pub(super) type Append = openraft::raft::AppendEntriesRequest<Types>;
 
 /// The group's id and the epoch of its log; none before there is a membership.
 pub(super) fn id_and_epoch(membership: &Membership) -> Option<(u64, u64)> {

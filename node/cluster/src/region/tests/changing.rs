@@ -1,6 +1,6 @@
 //! Tests of interrupted membership changes and of promises.
 
-use std::{collections::BTreeSet, io::Cursor, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use openraft::{ChangeMembers, RaftSnapshotBuilder, storage::RaftStateMachine};
@@ -15,7 +15,7 @@ use super::{
         Log, codec,
         disk::Disk,
         machine::Machine,
-        types::{LogId, MemberInfo, Members, Membership, SnapshotMeta},
+        types::{LeaderId, LogId, MemberInfo, Members, Membership, SnapshotMeta},
         wire::{Promise, Request, Response},
     },
     world::{Logs, Memory, World, eventually, id, region},
@@ -131,20 +131,16 @@ async fn a_snapshot_that_was_installed_is_not_replaced_by_an_older_one() {
     let disk = Arc::new(Disk::open(dir.path()).expect("opened"));
     let mut machine = Machine::open(disk, log, region()).expect("opened");
     let meta = |index| {
-        let last = LogId { leader_id: openraft::LeaderId::new(1, id(1)), index };
+        let last = LogId { leader_id: LeaderId { term: 1, node_id: id(1) }, index };
         let member_infos = [(id(1), MemberInfo { group_id: 1, epoch: 1, ..MemberInfo::default() })];
         let members =
-            Membership::new(vec![BTreeSet::from([id(1)])], std::collections::BTreeMap::from(member_infos));
-        SnapshotMeta {
-            last_log_id: Some(last),
-            last_membership: Members::new(Some(last), members),
-            snapshot_id: index.to_string(),
-        }
+            Membership::new(vec![BTreeSet::from([id(1)])], std::collections::BTreeMap::from(member_infos))
+                .expect("its voter is a member");
+        SnapshotMeta { last_log_id: Some(last), last_membership: Members::new(Some(last), members) }
     };
-    let cursor = || Box::new(Cursor::new(base.clone()));
-    machine.install_snapshot(&meta(5), cursor()).await.expect("installed");
+    machine.install_snapshot(&meta(5), base.clone()).await.expect("installed");
     let mut builder = machine.get_snapshot_builder().await;
-    machine.install_snapshot(&meta(9), cursor()).await.expect("installed");
+    machine.install_snapshot(&meta(9), base.clone()).await.expect("installed");
     let built = builder.build_snapshot().await.expect("built");
     assert_eq!(built.meta, meta(9));
     let kept = machine.get_current_snapshot().await.expect("read").expect("kept");

@@ -9,7 +9,7 @@ use starling_proto::{
 };
 
 use super::world::{World, eventually, id};
-use crate::region::network::FEW_LEARNERS;
+use crate::region::lead::FEW_LEARNERS;
 
 /// The messages that one node has sent to another.
 fn sent(world: &World, from: u8, to: u8) -> usize {
@@ -75,7 +75,7 @@ async fn one_entry_adds_all_learners() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_enrolment_does_not_wait_for_the_commit_of_another() {
+async fn a_change_does_not_wait_for_the_commit_of_another_item() {
     let mut world = World::new(Some(3));
     // The leader keeps writing for this long without its followers.
     world.election = std::time::Duration::from_secs(5);

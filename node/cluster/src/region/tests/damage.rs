@@ -1,8 +1,8 @@
 //! Tests of corrupted and restored disks.
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
-use openraft::{EntryPayload, LeaderId, storage::RaftLogStorage};
+use openraft::{EntryPayload, storage::RaftLogStorage};
 use starling_proto::purge::Change;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -12,7 +12,7 @@ use super::{
         disk::{Disk, Name, Writes},
         machine::Applied,
         storage::LogStore,
-        types::{Entry, LogId, Proposed, Vote},
+        types::{Entry, LeaderId, LogId, Proposed, Vote},
     },
     world::{World, copy, id, propose},
 };
@@ -21,7 +21,7 @@ use super::{
 const SEED: u64 = 20_260_417;
 
 fn at(term: u64, index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(term, id(1)), index }
+    LogId { leader_id: LeaderId { term, node_id: id(1) }, index }
 }
 
 fn entry(log_id: LogId) -> Entry {
@@ -119,7 +119,7 @@ async fn entries_are_dropped_when_what_they_came_to_is_on_disk() {
     let disk = std::sync::Arc::new(Disk::open(dir.path()).expect("opens"));
     append(&disk, 1, 0..20);
     remember(&disk, at(1, 9));
-    let mut log = LogStore { disk: disk.clone(), me: id(1), sync_limit: Duration::MAX };
+    let mut log = LogStore { disk: disk.clone() };
     log.purge(at(2, 500)).await.expect("may be called");
     let left = disk.entries(.., usize::MAX).expect("reads");
     assert_eq!(left.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>(), (10..20).collect::<Vec<_>>());

@@ -19,8 +19,8 @@ async fn takes_over(world: &World, successor: u8) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_completes_whichever_entry_its_leader_fails_to_send() {
-    // Two entries promote the successor, one begins its term, and two demote the former voter.
-    let cases = (0..5).map(async |entries_sent| {
+    // One entry promotes the successor, one begins its term, and one demotes the former voter.
+    let cases = (0..3).map(async |entries_sent| {
         let (mut world, voter, learner) = pair().await;
         let before = world.propose(voter, 1).await.expect("committed").id.version;
         world.applied(before).await;

@@ -24,6 +24,6 @@ pub(in super::super) fn break_disk(path: &Path) {
 }
 
 /// Writes succeed again.
-pub(super) fn heal_disk(path: &Path) {
+pub(in super::super) fn heal_disk(path: &Path) {
     BROKEN.lock().remove(path);
 }

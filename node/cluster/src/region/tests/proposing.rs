@@ -184,7 +184,6 @@ async fn leadership_is_not_transferred_to_a_leaving_voter_unless_it_stays_after_
 async fn a_leader_whose_stepping_down_is_cancelled_may_campaign_again() {
     let world = World::formed(&[1, 2, 3]).await;
     let member = world.group(world.settled(3).await).0;
-    let _write_in_progress = member.writing.read().await;
     let mut stepping_down = Box::pin(member.step_down());
     assert!(stepping_down.as_mut().now_or_never().is_none() && member.is_leaving());
     drop(stepping_down);
