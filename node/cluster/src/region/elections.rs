@@ -76,6 +76,14 @@ impl Member {
             && !self.is_leaving()
     }
 
+    /// Whether this is the only voter, and no peer has said yet how far its log had come. Its disk may be an old copy, and new
+    /// entries would take the positions of the lost ones, and hide the loss.
+    pub fn is_unchecked_only_voter(&self) -> bool {
+        let me = self.settings.me;
+        let has_peers = self.settings.has_peers || self.roster.borrow().nodes.keys().any(|node| *node != me);
+        has_peers && self.voters() == [me] && self.view.borrow().reachable().next().is_none()
+    }
+
     /// Whether it would help the leader to pass its leadership to this node.
     pub fn may_succeed(&self, running: &Running) -> bool {
         self.may_campaign(running) && !self.is_stopping.load(Relaxed)

@@ -275,7 +275,10 @@ impl Member {
         }
         let known = self.known_head();
         let lacks = self.lacks(known, metrics);
-        let may_campaign = self.may_campaign(running) && (!lacks || self.is_lost.load(Relaxed));
+        let is_early = leading.leaderless_since.is_none_or(|since| since.elapsed() < self.settings.election);
+        let may_campaign = self.may_campaign(running)
+            && (!lacks || self.is_lost.load(Relaxed))
+            && !(is_early && self.is_unchecked_only_voter());
         running.raft.runtime_config().elect(may_campaign);
         if metrics.current_leader.is_some() && running.is_led(self.settings.election) {
             self.is_lost.store(false, Relaxed);
