@@ -275,7 +275,8 @@ impl Member {
         }
         let known = self.known_head();
         let lacks = self.lacks(known, metrics);
-        let is_early = leading.leaderless_since.is_none_or(|since| since.elapsed() < self.settings.election);
+        let patience = self.settings.election.min(self.tuning.alone_after);
+        let is_early = leading.leaderless_since.is_none_or(|since| since.elapsed() < patience);
         let may_campaign = self.may_campaign(running)
             && (!lacks || self.is_lost.load(Relaxed))
             && !(is_early && self.is_unchecked_only_voter());
