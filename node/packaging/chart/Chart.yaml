@@ -1,8 +1,8 @@
 apiVersion: v2
 name: starling
 description: One PoP of Starling, a CDN in one binary
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0
+appVersion: 0.6.0
 # The pods use the `sleep` action of lifecycle hooks.
 kubeVersion: ">=1.30.0-0"
 annotations:
