@@ -28,7 +28,7 @@ pub struct RulesOptions {
 
 #[derive(Debug, Subcommand)]
 pub enum RulesCommand {
-    /// Show which rules match a request, and why; nothing is fetched or counted
+    /// Show which rules match a request, and why; nothing is counted, and only authentication servers are contacted
     Explain {
         #[command(flatten)]
         request: TrialOptions,
