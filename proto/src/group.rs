@@ -1,4 +1,4 @@
-//! Membership of a region's Raft group: founders, learners and voters.
+//! The decisions of a region's Raft group. [`Decider`] makes them, and this file chooses founders, learners and voters.
 //!
 //! One change at a time, each decided anew from what is seen. Invariants:
 //! - The number of voters is odd unless fewer are there, and at most `voters_max`.
@@ -8,11 +8,21 @@
 //! - Three voters become one only if one is removed, or if one that stops would take the quorum along.
 //! - A majority of the new voters is alive.
 
+mod decider;
+mod facts;
+mod following;
+mod forming;
+mod leading;
 mod nearest;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::nearest::{Distances, NEGLIGIBLE_ROUND_TRIP, nearer_leader};
+pub use self::{
+    decider::{Action, Decided, Decider, Input, Note, Question, Settings},
+    facts::{Answer, Facts, Fitness, Peers, Promise, RaftFacts, Standing, State},
+    leading::LEARNERS_MAX,
+    nearest::{Distances, NEGLIGIBLE_ROUND_TRIP, nearer_leader},
+};
 use crate::NodeId;
 
 /// The last node waits this long before it takes the only vote. If the whole region is stopping, three voters stay, and

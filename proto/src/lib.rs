@@ -17,6 +17,7 @@ mod key;
 pub mod members;
 mod node;
 mod node_map;
+pub mod pace;
 pub mod places;
 pub mod popularity;
 pub mod priority;

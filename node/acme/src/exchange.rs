@@ -14,7 +14,7 @@ use futures_util::{
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use starling_base::secret::ClusterSecret;
-use starling_proto::{NodeId, UnixMs, members::SMALL_MESH_MAX};
+use starling_proto::{NodeId, UnixMs};
 
 use super::{
     Acme, Problem, StoredRecord,
@@ -33,6 +33,8 @@ const SENDS_MAX: usize = 32;
 /// Peers per anti-entropy pass. The first ones are the nearest, and the rest are random, to reach other PoPs.
 const COMPARED_MAX: usize = 5;
 const NEAREST: usize = 2;
+/// All nodes together compare with about so many random peers in a pass, and each with one at least.
+const RANDOM_SHARE: usize = 64;
 /// Rounds per peer in one pass. The next pass continues.
 const ROUNDS_MAX: usize = 64;
 /// Time for a peer to process and persist a message.
@@ -158,8 +160,8 @@ impl Acme {
     pub(super) async fn compare(&self, exchange: &Exchange) -> bool {
         let mut nodes = exchange.peers.alive();
         nodes.get_mut(NEAREST..).unwrap_or_default().shuffle(&mut rand::rng());
-        // In a large mesh a random peer nearly always needs a new connection, so a pass takes only one.
-        nodes.truncate(if nodes.len() < SMALL_MESH_MAX { COMPARED_MAX } else { NEAREST + 1 });
+        // The more peers there are, the likelier a random one needs a new connection.
+        nodes.truncate(NEAREST + (RANDOM_SHARE / nodes.len().max(1)).clamp(1, COMPARED_MAX - NEAREST));
         let compared = stream::iter(nodes).map(async |(node, name)| {
             let mut records = BTreeMap::new();
             for _ in 0..ROUNDS_MAX {

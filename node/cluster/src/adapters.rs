@@ -107,26 +107,22 @@ impl Prober {
         Ok((reply == Some(Reply::PongOf(node, true))).then_some(took))
     }
 
-    /// Returns the reply and its latency. Retries while the local limit of calls is reached, unless the link may be spacing
-    /// out the calls to that peer on purpose.
+    /// Returns the reply and its latency. Retries while a local limit is reached.
     async fn ask(
         &self,
         peer: Peer,
         call: Call,
         timeout: Duration,
     ) -> Result<(Option<Reply>, Duration), NotSent> {
+        let timeout = self.link.pace(Some(peer.id)).stretched(timeout);
         let give_up = Instant::now() + timeout;
         let mut pause = PING_AGAIN;
-        let is_spaced = self.link.spaces_out(peer, &call);
         loop {
             let asked = Instant::now();
             match self.link.call(peer, call.clone(), timeout).await {
                 Ok(reply) => return Ok((Some(reply), asked.elapsed())),
-                Err(error) if error.kind == AskErrorKind::Silent && self.link.is_starved() => {
-                    return Err(NotSent);
-                }
                 Err(error) if error.kind != AskErrorKind::Full => return Ok((None, asked.elapsed())),
-                Err(_) if is_spaced || Instant::now() >= give_up => return Err(NotSent),
+                Err(_) if Instant::now() >= give_up => return Err(NotSent),
                 Err(_) => tokio::time::sleep_until(give_up.min(Instant::now() + pause.advance())).await,
             }
         }
@@ -137,7 +133,7 @@ impl Prober {
     }
 }
 
-/// The local limit of calls to the peer was reached, or this node is too starved to tell whether the peer is silent.
+/// A local limit was reached.
 struct NotSent;
 
 pub async fn pass_greetings(mut greetings: mpsc::Receiver<Greeting>, heard: mpsc::Sender<VerifiedHello>) {
@@ -157,7 +153,7 @@ pub async fn pass_reports(mut reports: mpsc::Receiver<Report>, news: mpsc::Sende
 }
 
 /// Returns `None` if the request hit a local limit, which proves nothing about the peer.
-pub fn translate(report: &Report) -> Option<LinkUpdate> {
+fn translate(report: &Report) -> Option<LinkUpdate> {
     let took = match &report.outcome {
         Ok(took) => Some(*took),
         // A refusal also proves that the peer is alive.

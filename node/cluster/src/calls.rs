@@ -1,4 +1,4 @@
-//! The classes of peers' calls, and the answers to those that concern the cluster.
+//! The answers to those calls of peers that concern the cluster.
 
 use starling_proto::{
     NodeId,
@@ -6,42 +6,6 @@ use starling_proto::{
 };
 
 use crate::{adapters::Prober, purges::Replication};
-
-/// So many calls for analytics and the admin API run at a time. The rest of their class waits.
-pub const OPERATOR_CALLS_MAX: usize = 128;
-
-/// Returns the class of a call and the limit of calls in progress for that class, so that no class can starve another.
-pub fn class(call: &Call) -> (&'static str, usize) {
-    match call {
-        Call::Group(_) => ("raft", 512),
-        Call::Propose(_) => ("proposals", 512),
-        Call::Head => ("heads", 256),
-        Call::Enter { .. } => ("arrivals", 256),
-        Call::Push { .. } | Call::PushToPop { .. } | Call::Missing(_) | Call::Compare(..) => {
-            ("replication", 256)
-        }
-        Call::Notice(_) | Call::NoticeToPop { .. } | Call::NoticeReports(_) => ("notices", 2_048),
-        Call::NoticesAfter(_) => ("pulls of notices", 256),
-        // Each answer holds the whole catalog.
-        Call::Catalog | Call::CatalogPart(_) => ("catalogs", 4),
-        Call::News(_) => ("news", 512),
-        Call::Spread { .. } => ("spreads", 64),
-        Call::Receipt { .. } | Call::PopReceipt { .. } => ("receipts", 256),
-        // A peer must not be able to make this node flood a third one.
-        Call::PingFor(_) => ("probes", 32),
-        // Each may write to disk.
-        Call::Certificates(_) => ("certificates", 32),
-        Call::Telemetry(_) => ("telemetry", 128),
-        Call::Analytics(_) | Call::Admin(_) => ("operator", OPERATOR_CALLS_MAX + 256),
-        Call::Lookups(_) | Call::FullLookups(_) => ("lookups", 256),
-        Call::Ping
-        | Call::Leases
-        | Call::Load
-        | Call::Counts(_)
-        | Call::RoundTrips(_)
-        | Call::Detour { .. } => ("immediate", 0),
-    }
-}
 
 /// Answers a call that needs no task, and refuses any other.
 pub fn answer_now(replication: &Replication, call: &Call) -> Reply {

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::OptionFuture;
 use quinn::Connection;
 use starling_base::clock;
 use starling_base::listen::{self, ConnectionLimiter, ConnectionPermit, log_panic};
@@ -64,14 +65,16 @@ impl Inner {
     /// Accepts until `stop`, then closes each connection when its requests finish or time out.
     async fn accept(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let tcp = listen::accept(&listener, &stop, None, |(stream, address)| {
-            let handshake = self.permit(&self.handshakes, address)?;
+            let handshake = self.handshake_permit(address)?;
             Some(self.clone().serve_tcp(stream, address, handshake))
         });
         let quic = listen::accept(&self.endpoint, &stop, None, |incoming| {
             let (incoming, handshake) = self.admit_quic(incoming)?;
             Some(self.clone().serve_quic(incoming, handshake))
         });
-        let watch = async { tokio::join!(self.watch_clients(), self.watch_lateness()) };
+        // Without a control plane there is no measure, since visitors alone can make timers late.
+        let lateness = OptionFuture::from(self.control.as_ref().map(|_| self.policy.budget.watch()));
+        let watch = async { tokio::join!(self.watch_clients(), lateness) };
         let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(watch));
         drop(listener);
         self.stopping.cancel();
@@ -109,6 +112,14 @@ impl Inner {
         limiter.admit(address.ip()).inspect_err(|_| self.totals.connections_refused.add(1)).ok()
     }
 
+    fn handshake_permit(&self, address: SocketAddr) -> Option<ConnectionPermit> {
+        if !self.policy.budget.accepts(self.handshakes.count()) {
+            self.totals.connections_refused.add(1);
+            return None;
+        }
+        self.permit(&self.handshakes, address)
+    }
+
     fn admit_quic(&self, incoming: quinn::Incoming) -> Option<(quinn::Incoming, ConnectionPermit)> {
         if self.handshakes.is_over_half_full() && !incoming.remote_address_validated() && incoming.may_retry()
         {
@@ -118,12 +129,7 @@ impl Inner {
             }
             return None;
         }
-        if self.has_enough_handshakes() {
-            self.totals.connections_refused.add(1);
-            incoming.refuse();
-            return None;
-        }
-        let Some(permit) = self.permit(&self.handshakes, incoming.remote_address()) else {
+        let Some(permit) = self.handshake_permit(incoming.remote_address()) else {
             incoming.refuse();
             return None;
         };
@@ -133,7 +139,7 @@ impl Inner {
     async fn serve_tcp(self: Arc<Self>, stream: TcpStream, address: SocketAddr, handshake: ConnectionPermit) {
         dial::prepare(&stream);
         let acceptor = TlsAcceptor::from(self.tls.server.clone());
-        let within = self.patient_connect_timeout(None);
+        let within = self.policy.handshake_timeout(None);
         let deadline = Instant::now() + within;
         let tls =
             match timeout_at(deadline, acceptor.accept(BufReader::with_capacity(READ_BYTES, stream))).await {
@@ -195,7 +201,7 @@ impl Inner {
     fn is_for_clients(&self, request: &Frame) -> bool {
         self.control.is_some()
             && match request {
-                Frame::Call(call) => self.control_of(call).is_none(),
+                Frame::Call(call) => self.control_of(call.class()).is_none(),
                 other => matches!(other, Frame::Fetch(..)) && !self.is_behind.load(Relaxed),
             }
     }
@@ -222,7 +228,7 @@ impl Inner {
 
     async fn serve_quic(self: Arc<Self>, incoming: quinn::Incoming, handshake: ConnectionPermit) {
         let address = incoming.remote_address();
-        let within = self.patient_connect_timeout(None);
+        let within = self.policy.handshake_timeout(None);
         let connected = timeout(within, async { incoming.accept()?.await }).await;
         let Ok(Ok(connection)) = connected else {
             return self.auth.log_rejection(address, None, &HandshakeError::Late);

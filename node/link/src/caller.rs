@@ -1,14 +1,15 @@
-//! What the cluster needs of the link. A simulation puts its own network behind it.
+//! What the cluster needs of the link, and what the link's [policy](super::policy) needs of its connections.
 
-use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use starling_proto::{
     NodeId,
-    wire::{Call, Reply},
+    pace::Pace,
+    wire::{Call, Class, Reply},
 };
 
-use super::{AskError, Greeting, Link, Peer};
+use super::{AskError, AskErrorKind, Carrier, Greeting, Inner, Link, Network, Peer, Policy};
 
 /// The methods of [`Link`] with the same names say what these do.
 pub trait Caller: Send + Sync + 'static {
@@ -21,17 +22,9 @@ pub trait Caller: Send + Sync + 'static {
     fn revoke(&self, nodes: BTreeSet<NodeId>);
     /// Names the shields of this node's region, to which connections are opened before the first fetch.
     fn set_shields(&self, shields: Vec<NodeId>);
-    /// Whether this node is so short of CPU that its timers fire late.
-    fn is_starved(&self) -> bool {
-        false
-    }
-    /// Whether it is [starved](Self::is_starved) among so many peers that work for each of them would keep it so.
-    fn is_starved_in_large_mesh(&self) -> bool {
-        false
-    }
-    /// Whether the link refuses such a call as `Full` on purpose for a while, once its peer keeps failing.
-    fn spaces_out(&self, _to: Peer, _call: &Call) -> bool {
-        false
+    /// What this node's timers depend on, towards a peer if one is named. The caller must not be borrowing the view.
+    fn pace(&self, _peer: Option<NodeId>) -> Pace {
+        Pace::default()
     }
 }
 
@@ -56,15 +49,41 @@ impl Caller for Link {
         *self.0.shields.lock() = shields;
     }
 
-    fn is_starved(&self) -> bool {
-        self.0.starvation.is_starved()
+    fn pace(&self, peer: Option<NodeId>) -> Pace {
+        self.0.policy.pace(peer)
+    }
+}
+
+impl Network for Arc<Inner> {
+    fn policy(&self) -> &Policy {
+        &self.policy
     }
 
-    fn is_starved_in_large_mesh(&self) -> bool {
-        self.0.is_starved_in_large_mesh()
+    fn is_connected(&self, to: Peer, class: Class) -> bool {
+        self.peers.get(to.id).is_some_and(|peer| match to.carrier {
+            Carrier::Tcp => peer.pool_of(self.control_of(class).is_some()).len() > 0,
+            Carrier::Quic => peer.quic.has_or_dials_one_for_calls(to.address),
+        })
     }
 
-    fn spaces_out(&self, to: Peer, call: &Call) -> bool {
-        self.0.spaces_out(to, call)
+    async fn exchange(
+        &self,
+        to: Peer,
+        call: &Call,
+        within: Duration,
+    ) -> Result<(Reply, Duration), AskErrorKind> {
+        self.send_call(to, call, within).await
+    }
+
+    async fn answer(&self, from: NodeId, call: Call) -> Reply {
+        self.dispatch(from, call).await
+    }
+
+    fn is_revoked(&self, node: NodeId) -> bool {
+        self.auth.is_revoked(node)
+    }
+
+    fn count_failure(&self, peer: NodeId, kind: &AskErrorKind) {
+        self.peers.of(peer).count_failure(kind);
     }
 }

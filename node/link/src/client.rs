@@ -8,13 +8,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture};
-use starling_base::tasks::Tasks;
 use starling_proto::{
     NodeId,
     wire::{self, Message},
 };
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::{
     ControlPlane, Inner, ack,
@@ -24,10 +22,10 @@ use super::{
     fallback::{Silent, TcpState},
     frame::{self, Expect, Frame, Framed, Kind},
     peers::PeerEntry,
+    policy::UNSENDABLE,
     response::{InFlight, PendingResponse},
     settings::{Carrier, Peer},
     slots::{Slot, Slots},
-    starvation::Lane,
     warm::{Demand, SPARES_IN_USE},
 };
 
@@ -48,8 +46,6 @@ struct OutboundRequest<'a> {
     /// What `request` encodes, if a peer of an earlier release needs it in another form.
     full: Option<&'a wire::FullFetch>,
     within: Duration,
-    /// Whether the time to the first frame measures the path, and not the work of the peer.
-    measures_rtt: bool,
     /// The first protocol that has this request.
     protocol: u8,
 }
@@ -62,7 +58,7 @@ impl Inner {
         full: Option<&wire::FullFetch>,
     ) -> Result<PendingResponse, AskError> {
         let peer = self.peers.of(to.id);
-        let place = self.place(&peer, &peer.asking)?;
+        let place = self.place(&peer, &peer.asking).map_err(|kind| self.failed(&peer, kind))?;
         let request = full.map_or_else(|| make(Kind::Fetch, fetch), |full| make(Kind::FullFetch, full));
         let request = request.map_err(|kind| kind.of(to.id))?;
         let far_tcp = self.tcp_address(to);
@@ -80,10 +76,14 @@ impl Inner {
             request,
             full,
             within: self.settings.ack_timeout,
-            measures_rtt: true,
             protocol: 1,
         };
-        let (framed, first) = self.put(outbound).await?;
+        let (framed, first, took) =
+            self.put(outbound).await.map_err(|kind| self.fetch_failed(&peer, kind))?;
+        self.acknowledged(
+            &peer,
+            if to.carrier == Carrier::Tcp { ack::without_near_delay(took) } else { took },
+        );
         let (link, address) = (self.clone(), far_tcp.unwrap_or(to.address));
         let quic = (far_tcp.is_some() && framed.is_connection()).then_some(to);
         let mut request =
@@ -94,111 +94,65 @@ impl Inner {
         }
     }
 
-    /// A heartbeat of Raft waits less long than a handshake may take. If its end closed the connection, a slow peer would get
-    /// a handshake for each. So a call goes on without its caller for that long, and leaves its connection to the next.
-    pub(super) async fn call(
+    /// The [policy](super::policy) counts and reports its outcome.
+    pub(super) async fn send_call(
         self: &Arc<Self>,
         to: Peer,
         call: &wire::Call,
         within: Duration,
-    ) -> Result<wire::Reply, AskError> {
-        self.ration(to, call)?;
-        let peer = self.peers.of(to.id);
-        let late_max = self.patient_connect_timeout(Some(&peer));
-        if within >= late_max {
-            return self.send_call(to, call, within).await;
-        }
-
-        let ends = Instant::now() + late_max;
-        // Its own timeout never comes, or the failure would be reported twice.
-        let mut sent = Arc::clone(self).send_owned_call(to, call.clone(), 2 * late_max);
-        if let Ok(reply) = timeout(within, &mut sent).await {
-            return reply;
-        }
-        self.late_calls.start_until(&self.stopping, timeout_at(ends, sent));
-        Err(self.timed_out(&peer, within))
-    }
-
-    fn send_owned_call(
-        self: Arc<Self>,
-        to: Peer,
-        call: wire::Call,
-        within: Duration,
-    ) -> BoxFuture<'static, Result<wire::Reply, AskError>> {
-        async move { self.send_call(to, &call, within).await }.boxed()
-    }
-
-    async fn send_call(
-        self: &Arc<Self>,
-        to: Peer,
-        call: &wire::Call,
-        within: Duration,
-    ) -> Result<wire::Reply, AskError> {
-        let peer = self.peers.of(to.id);
-        let needed = protocol_of(call);
-        if needed > 1 {
-            if peer.protocol.load(Relaxed) < needed {
+    ) -> Result<(wire::Reply, Duration), AskErrorKind> {
+        let (peer, wire::Handling { class, protocol, .. }) = (self.peers.of(to.id), call.handling());
+        let request = async |call: &wire::Call| {
+            let wire::Handling { class, protocol, .. } = call.handling();
+            let control = self.control_of(class);
+            let place = self.place(&peer, &peer.calling)?;
+            let outbound = OutboundRequest {
+                to,
+                far_tcp: None,
+                is_safe: false,
+                of: Use::Call,
+                control,
+                peer: &peer,
+                request: make(Kind::Call, call)?,
+                full: None,
+                within,
+                protocol,
+            };
+            let (framed, first, took) = self.put(outbound).await?;
+            let (link, peer, is_control) = (self.clone(), peer.clone(), control.is_some());
+            let mut request = InFlight {
+                link,
+                peer,
+                address: to.address,
+                quic: None,
+                framed: Some(framed),
+                place,
+                is_control,
+            };
+            match first {
+                Frame::Reply(reply) => {
+                    request.over();
+                    Ok((reply, took))
+                }
+                other => Err(request.ending(other)),
+            }
+        };
+        let exchange = async {
+            if protocol > 1 && peer.protocol.load(Relaxed) < protocol {
                 // A ping reveals the peer's protocol version, which an upgrade may have raised.
-                Box::pin(self.send_call(to, &wire::Call::Ping, within)).await?;
+                Box::pin(request(&wire::Call::Ping)).await?;
+                if (1..protocol).contains(&peer.protocol.load(Relaxed)) {
+                    // An older peer would treat the call as a protocol error and close the connection.
+                    return Err(AskErrorKind::Refused(wire::Refusal::NotServed));
+                }
             }
-            if (1..needed).contains(&peer.protocol.load(Relaxed)) {
-                // An older peer would treat the call as a protocol error and close the connection.
-                return Err(AskErrorKind::Refused(wire::Refusal::NotServed).of(to.id));
-            }
-        }
-        let place = self.place(&peer, &peer.calling)?;
-        let request = make(Kind::Call, call).map_err(|kind| kind.of(to.id))?;
-        let measures_rtt = !matches!(
-            call,
-            wire::Call::Analytics(_)
-                | wire::Call::Admin(_)
-                | wire::Call::Catalog
-                | wire::Call::CatalogPart(_)
-                | wire::Call::Spread { .. }
-                | wire::Call::Enter { .. }
-                | wire::Call::Notice(_)
-                | wire::Call::NoticeToPop { .. }
-                | wire::Call::NoticesAfter(_)
-                | wire::Call::Detour { .. }
-                | wire::Call::RoundTrips(_)
-                | wire::Call::Telemetry(_)
-                | wire::Call::Lookups(_)
-                | wire::Call::FullLookups(_)
-        );
-        let control = self.control_of(call);
-        let outbound = OutboundRequest {
-            to,
-            far_tcp: None,
-            is_safe: false,
-            of: Use::Call,
-            control,
-            peer: &peer,
-            request,
-            full: None,
-            within,
-            measures_rtt,
-            protocol: needed,
+            request(call).await
         };
-        let (framed, first) = timeout(within, self.put(outbound))
-            .await
-            .unwrap_or_else(|_| Err(self.timed_out(&peer, within)))?;
-        let (link, address) = (self.clone(), to.address);
-        let mut request = InFlight {
-            link,
-            peer,
-            address,
-            quic: None,
-            framed: Some(framed),
-            place,
-            is_control: control.is_some(),
-        };
-        match first {
-            Frame::Reply(reply) => {
-                request.over();
-                Ok(reply)
-            }
-            other => Err(request.no_answer(other)),
+        let (reply, took) = timeout(within, exchange).await.unwrap_or(Err(AskErrorKind::Silent))?;
+        if class != wire::Class::Visitor {
+            peer.acks.lock().add(took);
         }
+        Ok((reply, took))
     }
 
     pub(super) async fn greet(
@@ -207,10 +161,10 @@ impl Inner {
         expected: Option<NodeId>,
     ) -> Result<Greeting, AskError> {
         let nobody = |kind| AskError { peer: expected, kind };
-        if !self.starvation.admits(Lane::Greetings) {
+        if !self.policy.admits_greeting() {
             return Err(nobody(AskErrorKind::Full));
         }
-        let within = self.patient_connect_timeout(None);
+        let within = self.policy.handshake_timeout(expected);
         let (mut framed, id) = self.dial_tcp(address, expected, within).await.map_err(nobody)?;
         let peer = self.peers.of(id);
         framed.belongs_to(&peer);
@@ -243,34 +197,31 @@ impl Inner {
         Ok(Greeting { from: id, address, hello })
     }
 
-    fn place(&self, peer: &PeerEntry, places: &Slots) -> Result<Slot, AskError> {
+    fn place(&self, peer: &PeerEntry, places: &Slots) -> Result<Slot, AskErrorKind> {
         peer.counters.asked.add(1);
-        places.take().ok_or_else(|| {
-            // A local limit proves nothing about the peer's health, so it is not reported.
-            peer.counters.failed(&AskErrorKind::Full);
-            AskErrorKind::Full.of(peer.id)
-        })
+        places.take().ok_or(AskErrorKind::Full)
     }
 
-    /// Sends a request and waits for the first frame. If a reused connection breaks before that, it retries once on a
-    /// new one. So does a fetch from another PoP whose TCP connection is silent, or is not admitted.
-    async fn put(self: &Arc<Self>, mut outbound: OutboundRequest<'_>) -> Result<(Framed, Frame), AskError> {
+    /// Sends a request and waits for the first frame, and returns how long that took. If a reused connection breaks before
+    /// that, it retries once on a new one. So does a fetch from another PoP whose TCP connection is silent, or is not admitted.
+    async fn put(
+        self: &Arc<Self>,
+        mut outbound: OutboundRequest<'_>,
+    ) -> Result<(Framed, Frame, Duration), AskErrorKind> {
         let peer = outbound.peer;
         let (mut may_be_stale, mut may_fall_back) = (true, true);
         loop {
-            let connected = self.connection(&outbound, may_be_stale).await;
-            let (mut framed, is_fresh) = connected.map_err(|kind| self.failed(peer, kind))?;
+            let (mut framed, is_fresh) = self.connection(&outbound, may_be_stale).await?;
             // The peer may have been rolled back since the last connection.
             if (1..outbound.protocol).contains(&peer.protocol.load(Relaxed)) {
-                return Err(AskErrorKind::Refused(wire::Refusal::NotServed).of(peer.id));
+                return Err(AskErrorKind::Refused(wire::Refusal::NotServed));
             }
             // Only a connection shows for certain which release the peer runs now.
             if peer.protocol.load(Relaxed) < FACTS_PROTOCOL
                 && let Some(full) = outbound.full.take()
             {
                 let former = wire::former::write_fetch(full.fetch.clone(), &full.facts).map_err(unsendable);
-                let request = former.and_then(|former| make(Kind::Fetch, &former));
-                outbound.request = request.map_err(|kind| kind.of(peer.id))?;
+                outbound.request = make(Kind::Fetch, &former?)?;
             }
             framed.belongs_to(peer);
             if !is_fresh {
@@ -285,13 +236,11 @@ impl Inner {
             };
             let is_there = matches!(outcome, Err(Silent::Connection));
             match outcome.unwrap_or(Err(AskErrorKind::Silent)) {
-                Ok(frame) if !outbound.measures_rtt => return Ok((framed, frame)),
                 Ok(frame) => {
                     if is_far_tcp && is_fresh {
                         peer.tcp.lock().set(TcpState::Working);
                     }
-                    self.acknowledged(&outbound, sent);
-                    return Ok((framed, frame));
+                    return Ok((framed, frame, sent.elapsed()));
                 }
                 Err(AskErrorKind::Broken) if !is_fresh && may_be_stale => {
                     may_be_stale = false;
@@ -308,25 +257,20 @@ impl Inner {
                 Err(AskErrorKind::Silent) if is_far_tcp => {
                     peer.doubt_tcp();
                     if !(is_there && std::mem::take(&mut may_be_stale)) {
-                        return Err(self.failed(peer, AskErrorKind::Silent));
+                        return Err(AskErrorKind::Silent);
                     }
                 }
-                Err(AskErrorKind::Silent) => return Err(self.timed_out(peer, outbound.within)),
-                Err(kind) => return Err(self.failed(peer, kind)),
+                Err(kind) => return Err(kind),
             }
         }
     }
 
-    fn acknowledged(&self, outbound: &OutboundRequest<'_>, sent: Instant) {
-        let (peer, now, is_fetch) = (outbound.peer, Instant::now(), outbound.of == Use::Fetch);
-        let is_near = is_fetch && outbound.to.carrier == Carrier::Tcp;
-        let took = if is_near { ack::without_near_delay(now - sent) } else { now - sent };
+    fn acknowledged(&self, peer: &PeerEntry, took: Duration) {
         peer.acks.lock().add(took);
-        let mut reported = peer.reported.lock();
-        if !is_fetch || reported.is_none_or(|at| now - at >= ack::REPORT_EVERY) {
+        let (mut reported, now) = (peer.reported.lock(), Instant::now());
+        if reported.is_none_or(|at| now - at >= ack::REPORT_EVERY) {
             *reported = Some(now);
-            peer.retries.lock().answered();
-            self.senders.report(peer.id, Ok(took));
+            self.policy.report(peer.id, Ok(took));
         }
     }
 
@@ -380,26 +324,20 @@ impl Inner {
         checked.map(drop).map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))
     }
 
-    /// A deadline far below the time that a peer has to accept a request proves nothing about its health. Nor does any at
-    /// a starved node, where the reply may be waiting unread.
-    fn timed_out(&self, peer: &PeerEntry, within: Duration) -> AskError {
-        if within >= self.settings.ack_timeout / 8 && !self.starvation.is_starved() {
-            return self.failed(peer, AskErrorKind::Silent);
+    /// A fetch gives its peer `ack_timeout` whatever the pace. If that is slower, the answer may be waiting here unread.
+    fn fetch_failed(&self, peer: &PeerEntry, kind: AskErrorKind) -> AskError {
+        let waited = self.settings.ack_timeout;
+        if kind != AskErrorKind::Silent || self.policy.pace(None).stretched(waited) < 2 * waited {
+            return self.failed(peer, kind);
         }
-        peer.counters.failed(&AskErrorKind::Silent);
-        peer.retries.lock().failed();
-        AskErrorKind::Silent.of(peer.id)
+        peer.count_failure(&kind);
+        kind.of(peer.id)
     }
 
     /// Counts and reports a failure.
     pub(super) fn failed(&self, peer: &PeerEntry, kind: AskErrorKind) -> AskError {
-        peer.counters.failed(&kind);
-        if let AskErrorKind::NotAdmitted(why) = &kind {
-            tracing::warn!(node = %peer.id, %why, "the handshake with a peer failed");
-        }
-        peer.retries.lock().failed();
-        self.senders.report(peer.id, Err(kind.clone()));
-        *peer.reported.lock() = None;
+        peer.count_failure(&kind);
+        self.policy.report(peer.id, Err(kind.clone()));
         kind.of(peer.id)
     }
 }
@@ -409,39 +347,5 @@ fn make<M: Message>(kind: Kind, request: &M) -> Result<Bytes, AskErrorKind> {
 }
 
 fn unsendable(error: wire::WireError) -> AskErrorKind {
-    AskErrorKind::Protocol(format!("the request is {error}"))
-}
-
-/// The first protocol of the link that has this call.
-fn protocol_of(call: &wire::Call) -> u8 {
-    use wire::Call::{Certificates, Group, Head, Leases, Missing, Ping, PingFor, Propose, Push, Receipt};
-    match call {
-        Ping
-        | PingFor(_)
-        | Push { .. }
-        | Missing(_)
-        | Group(_)
-        | Propose(_)
-        | Head
-        | Leases
-        | Receipt { .. } => 1,
-        Certificates(_) => 2,
-        wire::Call::Telemetry(_) | wire::Call::Analytics(_) | wire::Call::Admin(_) => 3,
-        wire::Call::Lookups(_) => 4,
-        wire::Call::FullLookups(_) => 5,
-        wire::Call::Compare(..) | wire::Call::Catalog => 6,
-        wire::Call::Counts(_) => 7,
-        wire::Call::Detour { .. } | wire::Call::RoundTrips(_) => 8,
-        wire::Call::PushToPop { .. }
-        | wire::Call::PopReceipt { .. }
-        | wire::Call::News(_)
-        | wire::Call::CatalogPart(_)
-        | wire::Call::Load
-        | wire::Call::Spread { .. } => 9,
-        wire::Call::Enter { .. }
-        | wire::Call::Notice(_)
-        | wire::Call::NoticeToPop { .. }
-        | wire::Call::NoticesAfter(_)
-        | wire::Call::NoticeReports(_) => 10,
-    }
+    AskErrorKind::Protocol(format!("{UNSENDABLE} {error}"))
 }

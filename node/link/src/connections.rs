@@ -187,7 +187,7 @@ impl Inner {
     ) -> Result<(Framed, bool), AskErrorKind> {
         let (shared, place) = peer.quic.place(of, self.fair_share()).ok_or(AskErrorKind::Full)?;
         let within = if of == Use::Call {
-            self.patient_connect_timeout(Some(peer))
+            self.policy.handshake_timeout(Some(peer.id))
         } else {
             self.settings.connect_timeout
         };

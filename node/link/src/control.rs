@@ -9,7 +9,7 @@
 use std::{pin::pin, sync::atomic::Ordering::Relaxed};
 
 use starling_base::clock::next_tick;
-use starling_proto::wire::Call;
+use starling_proto::wire::Class;
 use tokio::{
     runtime::{EnterGuard, Handle},
     sync::mpsc,
@@ -56,42 +56,9 @@ impl Inner {
         }
     }
 
-    /// The control plane, if it carries this call.
-    pub(super) fn control_of(&self, call: &Call) -> Option<&ControlPlane> {
-        match call {
-            Call::Ping
-            | Call::PingFor(_)
-            | Call::Group(_)
-            | Call::Propose(_)
-            | Call::Head
-            | Call::Leases
-            | Call::Push { .. }
-            | Call::Missing(_)
-            | Call::Compare(..)
-            | Call::Receipt { .. }
-            | Call::PushToPop { .. }
-            | Call::PopReceipt { .. }
-            | Call::News(_)
-            | Call::Load
-            | Call::Enter { .. }
-            | Call::Detour { .. } => self.control.as_ref(),
-            Call::Catalog
-            | Call::CatalogPart(_)
-            | Call::Spread { .. }
-            | Call::Certificates(_)
-            | Call::Telemetry(_)
-            | Call::Analytics(_)
-            | Call::Admin(_)
-            | Call::Lookups(_)
-            | Call::FullLookups(_)
-            | Call::Counts(_)
-            // Any visitor can cause notices, so they must not delay Raft.
-            | Call::Notice(_)
-            | Call::NoticeToPop { .. }
-            | Call::NoticesAfter(_)
-            | Call::NoticeReports(_)
-            | Call::RoundTrips(_) => None,
-        }
+    /// The control plane, if it carries calls of this class.
+    pub(super) fn control_of(&self, class: Class) -> Option<&ControlPlane> {
+        self.control.as_ref().filter(|_| class != Class::Visitor)
     }
 }
 

@@ -7,11 +7,9 @@
 //! - A failure behind the third node does not count against the path to that node.
 //! - Raft's messages pass only through nodes of their region.
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
+use parking_lot::Mutex;
 use starling_proto::{
     NodeId,
     members::{Status, View},
@@ -22,7 +20,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{AskError, AskErrorKind, Inner, Peer};
+use super::{
+    AskError, AskErrorKind, Peer,
+    policy::{Network, call_directly},
+};
 
 /// Calls on a detour, sent or passed on. They leave most of a peer's slots to direct calls.
 const CALLS_MAX: usize = 24;
@@ -35,6 +36,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Detours {
     sent: Permits,
     passed: Permits,
+    /// The detours to each node that have failed. Each makes the next one take another third node.
+    failed: Mutex<HashMap<NodeId, usize>>,
 }
 
 struct Permits {
@@ -60,89 +63,90 @@ impl Permits {
     }
 }
 
-impl Inner {
-    pub(super) async fn call_by_any_path(
-        self: &Arc<Self>,
-        to: Peer,
-        call: &Call,
-        mut within: Duration,
-    ) -> Result<Reply, AskError> {
-        if let Some((third, turn)) = self.third_node(to.id, call) {
-            let began = Instant::now();
-            let reply = timeout(within, Box::pin(self.call_through(third, to.id, call, within))).await;
-            let reply = reply.unwrap_or(Reply::Lost);
-            if !matches!(reply, Reply::Lost | Reply::Refused(Refusal::NotServed)) {
-                return Ok(reply);
-            }
-            self.peers.of(to.id).detour.fetch_max(turn + 1, Relaxed);
-            if reply == Reply::Lost {
-                return Err(AskErrorKind::Silent.of(to.id));
-            }
-            within = within.saturating_sub(began.elapsed());
-        }
-        self.call(to, call, within).await
-    }
-
-    /// Answers a call that has arrived by a detour, or passes it on.
-    pub(super) async fn answer_detour(self: &Arc<Self>, sender: NodeId, detour: Call) -> Reply {
-        let refused = Reply::Refused(Refusal::NotServed);
-        let (Call::Detour { from, to, timeout_ms, call }, Some(view)) = (&detour, self.current_view()) else {
-            return refused;
+/// Makes a call, through a third node if its target is suspect.
+pub async fn call_by_any_path(
+    network: &impl Network,
+    to: Peer,
+    call: Call,
+    mut within: Duration,
+) -> Result<Reply, AskError> {
+    let detours = &network.policy().detours;
+    let view = may_detour(&call).then(|| network.policy().current_view()).flatten();
+    if let Some(view) = view
+        && let Some((third, turn)) = detours.third_node(&view, to.id, &call)
+        && let Some(detour) = wrap(view.me, to.id, &call, within)
+    {
+        let began = Instant::now();
+        let through = async {
+            let _permit = detours.sent.of(Some(&call)).acquire().await;
+            send_detour(network, third, detour, within).await
         };
-        if *to == view.me {
-            let is_member = view.members.contains_key(from) && !self.auth.is_revoked(*from);
-            return match wire::decode(call) {
-                Ok(call) if is_member && may_detour(&call) && may_pass(&view, &sender, &call) => {
-                    self.dispatch(*from, call).await
-                }
-                _ => refused,
-            };
+        let reply = timeout(within, Box::pin(through)).await.unwrap_or(Reply::Lost);
+        if !matches!(reply, Reply::Lost | Reply::Refused(Refusal::NotServed)) {
+            return Ok(reply);
         }
-        let next =
-            Peer::of(&view, *to).filter(|_| *from == sender && view.members[to].status == Status::Alive);
-        let permits = self.detours.passed.of(wire::decode(call).ok().as_ref());
-        let (Some(next), Ok(_permit)) = (next, permits.try_acquire()) else { return refused };
-        self.send_detour(next, &detour, Duration::from_millis((*timeout_ms).into()).min(TIMEOUT_MAX)).await
+        detours.note_failure(&view, to.id, turn);
+        if reply == Reply::Lost {
+            return Err(AskErrorKind::Silent.of(to.id));
+        }
+        within = within.saturating_sub(began.elapsed());
     }
+    call_directly(network, to, call, within).await.map_err(|kind| kind.of(to.id))
+}
 
+/// Answers a peer's call. One that is on a detour is passed on, or answered for its first sender.
+pub async fn answer_by_any_path(network: &impl Network, sender: NodeId, call: Call) -> Reply {
+    let Call::Detour { from, to, timeout_ms, call: inner } = &call else {
+        return network.answer(sender, call).await;
+    };
+    let refused = Reply::Refused(Refusal::NotServed);
+    let (Some(view), inner) = (network.policy().current_view(), wire::decode(inner).ok()) else {
+        return refused;
+    };
+    if *to == view.me {
+        let is_member = view.members.contains_key(from) && !network.is_revoked(*from);
+        return match inner.filter(|inner| is_member && may_detour(inner) && may_pass(&view, &sender, inner)) {
+            Some(inner) => network.answer(*from, inner).await,
+            None => refused,
+        };
+    }
+    let next = Peer::of(&view, *to).filter(|_| *from == sender && view.members[to].status == Status::Alive);
+    let permits = network.policy().detours.passed.of(inner.as_ref());
+    let (Some(next), Ok(_permit)) = (next, permits.try_acquire()) else { return refused };
+    let within = Duration::from_millis((*timeout_ms).into()).min(TIMEOUT_MAX);
+    Box::pin(send_detour(network, next, call, within)).await
+}
+
+/// A call that has certainly not arrived ends as [`Refusal::NotServed`].
+async fn send_detour(network: &impl Network, next: Peer, detour: Call, within: Duration) -> Reply {
+    use AskErrorKind::{Connect, Full, NotAdmitted, Refused};
+    // The inner timeout would report the path as bad, so the outer one comes first.
+    match timeout(within, call_directly(network, next, detour, 2 * within)).await {
+        Ok(Ok(reply)) => reply,
+        Ok(Err(Connect | Full | NotAdmitted(_) | Refused(_))) => Reply::Refused(Refusal::NotServed),
+        _ => Reply::Lost,
+    }
+}
+
+impl Detours {
     /// The node to call through, and the number of detours to `to` that have failed.
-    fn third_node(&self, to: NodeId, call: &Call) -> Option<(Peer, usize)> {
-        let view = may_detour(call).then(|| self.current_view())??;
-        let nodes = third_nodes(&view, to, call)?;
-        let turn = self.peers.of(to).detour.load(Relaxed);
-        Some((Peer::of(&view, nodes[turn.checked_rem(nodes.len())?])?, turn))
+    fn third_node(&self, view: &View, to: NodeId, call: &Call) -> Option<(Peer, usize)> {
+        let nodes = third_nodes(view, to, call)?;
+        let turn = self.failed.lock().get(&to).copied().unwrap_or_default();
+        Some((Peer::of(view, nodes[turn.checked_rem(nodes.len())?])?, turn))
     }
 
-    async fn call_through(self: &Arc<Self>, third: Peer, to: NodeId, call: &Call, within: Duration) -> Reply {
-        let _permit = self.detours.sent.of(Some(call)).acquire().await;
-        let Some(detour) = wrap(self.auth.identity.id, to, call, within) else {
-            return Reply::Refused(Refusal::NotServed);
-        };
-        self.send_detour(third, &detour, within).await
-    }
-
-    /// A call that has certainly not arrived ends as [`Refusal::NotServed`].
-    async fn send_detour(self: &Arc<Self>, next: Peer, detour: &Call, within: Duration) -> Reply {
-        use AskErrorKind::{Connect, Full, NotAdmitted, Refused};
-        // The inner timeout would report the path as bad, so the outer one comes first.
-        match timeout(within, self.call(next, detour, within + self.settings.ack_timeout)).await {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(AskError { kind: Connect | Full | NotAdmitted(_) | Refused(_), .. })) => {
-                Reply::Refused(Refusal::NotServed)
-            }
-            _ => Reply::Lost,
-        }
-    }
-
-    fn current_view(&self) -> Option<Arc<View>> {
-        self.view.get().map(|view| view.borrow().clone())
+    fn note_failure(&self, view: &View, to: NodeId, turn: usize) {
+        let mut failed = self.failed.lock();
+        failed.retain(|node, _| view.members.contains_key(node));
+        let count = failed.entry(to).or_default();
+        *count = (turn + 1).max(*count);
     }
 }
 
 /// The nodes through which a call may go, the best first. It is `None` if the call goes directly.
-pub fn third_nodes(view: &View, to: NodeId, call: &Call) -> Option<Vec<NodeId>> {
-    let suspect =
-        view.members.get(&to).filter(|member| member.status == Status::Suspect && may_detour(call))?;
+fn third_nodes(view: &View, to: NodeId, call: &Call) -> Option<Vec<NodeId>> {
+    let suspect = view.members.get(&to).filter(|member| member.status == Status::Suspect)?;
     let region = &suspect.profile.ticket.claim.region;
     let mut nodes: Vec<_> = view
         .reachable()

@@ -54,7 +54,7 @@ impl Inner {
         control: Option<&ControlPlane>,
     ) -> Result<Framed, AskErrorKind> {
         let within = if control.is_some() {
-            self.patient_connect_timeout(Some(peer))
+            self.policy.handshake_timeout(Some(peer.id))
         } else {
             self.settings.connect_timeout
         };

@@ -67,7 +67,7 @@ pub(super) struct EventSenders {
     pub(super) fetches: mpsc::Sender<Incoming>,
     pub(super) calls: mpsc::Sender<IncomingCall>,
     greetings: mpsc::Sender<Greeting>,
-    reports: mpsc::Sender<Report>,
+    pub(super) reports: mpsc::Sender<Report>,
     pub(super) greetings_dropped: Counter,
 }
 
@@ -87,10 +87,5 @@ impl EventSenders {
         if self.greetings.try_send(greeting).is_err() {
             self.greetings_dropped.increment();
         }
-    }
-
-    pub(super) fn report(&self, peer: NodeId, outcome: Result<Duration, AskErrorKind>) {
-        // Lossy by contract: the next report says the same.
-        let _ = self.reports.try_send(Report { peer, outcome });
     }
 }

@@ -90,13 +90,13 @@ impl TcpState {
 impl Inner {
     /// The connections that one node may always have at another. If all choose the same peer, they take a quarter of its limit.
     pub(super) fn fair_share(&self) -> usize {
-        let members = self.view.get().map_or(1, |view| view.borrow().members.len().max(1));
+        let members = self.policy.view.get().map_or(1, |view| view.borrow().members.len().max(1));
         self.settings.connections_max / 4 / members
     }
 
     /// The TCP address of a peer that is addressed by QUIC.
     pub(super) fn tcp_address(&self, to: Peer) -> Option<SocketAddr> {
-        let view = self.view.get().filter(|_| to.carrier == Carrier::Quic)?;
+        let view = self.policy.view.get().filter(|_| to.carrier == Carrier::Quic)?;
         Peer::over_tcp(&view.borrow(), to.id).map(|peer| peer.address)
     }
 
@@ -177,7 +177,10 @@ impl Inner {
             // Late fetches share a ping, or they would take all slots for calls.
             let mut answered = peer.pinged.lock().await;
             if answered.is_none_or(|at| at.elapsed() > within / 2) {
-                *answered = self.call(to, &wire::Call::Ping, within).await.ok().map(|_| Instant::now());
+                *answered = super::policy::call_directly(self, to, wire::Call::Ping, within)
+                    .await
+                    .ok()
+                    .map(|_| Instant::now());
             }
             answered.is_some()
         })

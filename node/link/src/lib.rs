@@ -13,8 +13,8 @@
 //! | [`accept`] | inbound connections and their shutdown |
 //! | [`dial`], [`pool`], [`warm`] | new, idle and spare connections to peers over TCP |
 //! | [`control`] | the calls that must not wait behind clients |
-//! | [`starvation`] | fewer handshakes while the node is short of CPU |
-//! | [`retries`] | fewer calls to a peer that does not answer |
+//! | [`policy`] | when a call is made, how long it may take, and what it says about its peer |
+//! | [`budget`] | fewer handshakes while the node is short of CPU |
 //! | [`detour`] | calls through a third node, around a bad path |
 //! | [`fallback`] | the choice between TCP and QUIC for a fetch from another PoP |
 //! | [`quic`], [`connections`], [`window`] | the socket of QUIC; connections to peers over it, and their windows |
@@ -31,6 +31,7 @@ mod accept;
 mod ack;
 mod auth;
 mod brake;
+mod budget;
 mod caller;
 mod client;
 mod connections;
@@ -45,16 +46,15 @@ mod join;
 mod metrics;
 mod path;
 mod peers;
+mod policy;
 mod pool;
 mod quic;
 mod response;
-mod retries;
 pub mod rpc;
 mod server;
 mod settings;
 mod slots;
 pub mod spread;
-mod starvation;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
@@ -66,7 +66,7 @@ mod window;
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    sync::{Arc, OnceLock, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -80,16 +80,17 @@ use tokio::{
     net::TcpListener,
     sync::{Notify, mpsc, watch},
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 pub use caller::Caller;
 pub use control::ControlPlane;
-pub use detour::{early_detour, third_nodes};
+pub use detour::{answer_by_any_path, call_by_any_path, early_detour};
 pub use error::{AskError, AskErrorKind, Gone};
 pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
 pub use join::JoinConnection;
 pub use metrics::LinkMetrics;
 pub use path::PathStats;
+pub use policy::{Network, Policy};
 pub use response::{Answered, Body, PendingResponse};
 pub use server::{Answering, BodySender, Reporter};
 pub use settings::{Carrier, LinkError, Peer, Settings};
@@ -116,13 +117,9 @@ struct Inner {
     control: Option<ControlPlane>,
     /// Whether the runtime of the clients is too slow for fetches.
     is_behind: AtomicBool,
-    starvation: starvation::Starvation,
-    /// The calls that go on although their callers have given up.
-    late_calls: TaskTracker,
+    policy: Policy,
     joins: Mutex<Option<mpsc::Sender<JoinConnection>>>,
     peers: Peers,
-    detours: detour::Detours,
-    view: OnceLock<watch::Receiver<Arc<View>>>,
     /// The shields of this node's region.
     shields: Mutex<Vec<NodeId>>,
     spare_taken: Notify,
@@ -182,18 +179,21 @@ impl Link {
             quic_address.map_err(|source| LinkError::Listen { address: settings.listen_quic, source })?;
         let addresses = (listener.local_addr().map_err(refused)?, quic_address);
         let (senders, events) = EventSenders::new();
+        let stopping = CancellationToken::new();
         let inner = Inner {
+            policy: Policy::new(
+                settings.ack_timeout,
+                settings.connect_timeout,
+                senders.reports.clone(),
+                stopping.clone(),
+            ),
             limits,
             auth: Authenticator::new(identity, hello),
             senders,
             control: control.clone(),
             is_behind: AtomicBool::new(false),
-            starvation: starvation::Starvation::default(),
-            late_calls: TaskTracker::new(),
             joins: Mutex::default(),
             peers: Peers::new(limits, settings.requests_max),
-            detours: detour::Detours::default(),
-            view: OnceLock::new(),
             shields: Mutex::default(),
             spare_taken: Notify::new(),
             tls,
@@ -209,7 +209,7 @@ impl Link {
                     .into(),
             }),
             connections: ConnectionLimiter::new(ConnectionLimits::total(settings.connections_max)),
-            stopping: CancellationToken::new(),
+            stopping,
             overlap: Overlap::default(),
             ports_left: CancellationToken::new(),
             totals: Totals::default(),
@@ -221,7 +221,7 @@ impl Link {
     /// Makes fetches from other PoPs prefer TCP, at the addresses in this view, and keeps connections warm for them.
     /// Only the first call counts.
     pub fn follow(&self, view: watch::Receiver<Arc<View>>) {
-        self.0.view.get_or_init(|| view);
+        self.0.policy.follow(view);
     }
 
     /// Sets the congestion control of the TCP connections on which this node sends bodies. Call it before `run`.
@@ -309,7 +309,7 @@ impl Link {
     /// Makes a call. `timeout` includes connecting. A call to a suspect node goes through a third one.
     #[starling_base::boxed]
     pub async fn call(&self, to: Peer, call: wire::Call, timeout: Duration) -> Result<wire::Reply, AskError> {
-        self.0.call_by_any_path(to, &call, timeout).await
+        call_by_any_path(&self.0, to, call, timeout).await
     }
 
     /// Exchanges identities and member lists over TCP with the node at this address, which must match `expected` if

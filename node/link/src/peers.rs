@@ -15,13 +15,13 @@ use starling_proto::NodeId;
 use tokio::sync::Semaphore;
 
 use super::{
+    AskErrorKind,
     ack::AckTimes,
     connections::Connections,
     fallback::{STALLED_FOR, TcpState},
     metrics::Counters,
     path::{Path, PathStats},
     pool::Pool,
-    retries::Retries,
     settings::Limits,
     slots::Slots,
     warm::Demand,
@@ -44,7 +44,6 @@ pub(super) struct PeerEntry {
     pub(super) acks: Mutex<AckTimes>,
     /// When a success was last reported, unless a failure has followed.
     pub(super) reported: Mutex<Option<tokio::time::Instant>>,
-    pub(super) retries: Mutex<Retries>,
     rate: Mutex<RateLimiter>,
     /// The protocol version of the latest outbound connection, or 0 before the first.
     pub(super) protocol: AtomicU8,
@@ -71,8 +70,6 @@ pub(super) struct PeerEntry {
     /// When it last answered the ping of a late fetch.
     pub(super) pinged: tokio::sync::Mutex<Option<Instant>>,
     pub(super) path: Mutex<Path>,
-    /// The detours to it that have failed. Each makes the next one take another third node.
-    pub(super) detour: AtomicUsize,
     /// Milliseconds since the link started.
     seen_ms: AtomicU64,
 }
@@ -80,6 +77,14 @@ pub(super) struct PeerEntry {
 impl PeerEntry {
     pub(super) fn pool_of(&self, is_control: bool) -> &Pool {
         if is_control { &self.control_pool } else { &self.pool }
+    }
+
+    pub(super) fn count_failure(&self, kind: &AskErrorKind) {
+        self.counters.failed(kind);
+        if let AskErrorKind::NotAdmitted(why) = kind {
+            tracing::warn!(node = %self.id, %why, "the handshake with a peer failed");
+        }
+        *self.reported.lock() = None;
     }
 
     /// Forgets what is known about TCP, after a connection has failed. The idle ones have probably failed too.
@@ -133,7 +138,6 @@ impl Peers {
             counters: Counters::default(),
             acks: Mutex::default(),
             reported: Mutex::default(),
-            retries: Mutex::default(),
             rate: Mutex::default(),
             protocol: AtomicU8::new(0),
             admitted_ms: AtomicU64::new(0),
@@ -148,7 +152,6 @@ impl Peers {
             demand: Mutex::default(),
             spares_opened: AtomicUsize::new(0),
             warming: AtomicUsize::new(0),
-            detour: AtomicUsize::new(0),
             pinged: tokio::sync::Mutex::default(),
             path: Mutex::default(),
             seen_ms: AtomicU64::new(now_ms),

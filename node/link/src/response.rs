@@ -142,16 +142,29 @@ impl InFlight {
         Err(self.failed(kind))
     }
 
-    /// Converts a terminal or unexpected frame to an error.
+    /// Converts a terminal or unexpected frame to an error, and counts it.
     pub fn no_answer(&mut self, frame: Frame) -> AskError {
+        match self.ending(frame) {
+            kind @ AskErrorKind::Protocol(_) => self.failed(kind),
+            kind => {
+                self.peer.counters.failed(&kind);
+                kind.of(self.peer.id)
+            }
+        }
+    }
+
+    /// Ends the request at a terminal or unexpected frame.
+    pub fn ending(&mut self, frame: Frame) -> AskErrorKind {
         let kind = match frame {
             Frame::Refusal(why) => AskErrorKind::Refused(why),
             Frame::Fail => AskErrorKind::Broken,
-            _ => return self.failed(AskErrorKind::Protocol("a response frame is out of order".to_owned())),
+            _ => {
+                self.framed = None;
+                AskErrorKind::Protocol("a response frame is out of order".to_owned())
+            }
         };
-        self.peer.counters.failed(&kind);
         self.over();
-        kind.of(self.peer.id)
+        kind
     }
 
     fn failed(&mut self, kind: AskErrorKind) -> AskError {

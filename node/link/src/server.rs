@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::{
-    Inner, ack,
+    Inner, ack, answer_by_any_path,
     error::Gone,
     events::{Incoming, IncomingCall},
     frame::{COPY_BYTES_MAX, FrameError, Framed, Kind},
@@ -275,12 +275,7 @@ impl Inner {
         call: wire::Call,
     ) -> Result<(), FrameError> {
         let stall = self.limits.stall_timeout;
-        let answer = async {
-            match call {
-                wire::Call::Detour { .. } => Box::pin(self.answer_detour(peer.id, call)).await,
-                call => self.dispatch(peer.id, call).await,
-            }
-        };
+        let answer = answer_by_any_path(self, peer.id, call);
         let reply = tokio::select! {
             biased;
             reply = answer => reply,
@@ -296,7 +291,7 @@ impl Inner {
     /// Hands a call to the rest of the node.
     pub(super) async fn dispatch(&self, from: NodeId, call: wire::Call) -> wire::Reply {
         let (reply, replied) = oneshot::channel();
-        let queue = self.control_of(&call).map_or(&self.senders.calls, |control| &control.calls);
+        let queue = self.control_of(call.class()).map_or(&self.senders.calls, |control| &control.calls);
         let handed = queue.try_send(IncomingCall { from, call, reply });
         match handed {
             Ok(()) => replied.await.unwrap_or(wire::Reply::Refused(Refusal::NotServed)),

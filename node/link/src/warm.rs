@@ -8,7 +8,7 @@
 //!
 //! A ping keeps a spare connection open at the peer and at firewalls on the way. After a failure, spares are opened one at a time,
 //! and each success allows one more at once. A peer that is short of CPU thus gets fewer handshakes, not more. A node that
-//! is short of CPU itself opens none.
+//! is short of CPU itself opens them within its [budget](super::budget).
 
 use std::{
     cmp::Reverse,
@@ -87,7 +87,7 @@ impl Inner {
                 Some(ended) = tasks.join_next() => log_panic(ended),
                 () = self.spare_taken.notified() => {}
                 _ = ticks.tick() => {
-                    let Some(view) = self.view.get().map(|view| view.borrow().clone()) else { continue };
+                    let Some(view) = self.policy.current_view() else { continue };
                     targets = self.targets(&view);
                     for Target { peer, spares, .. } in &targets {
                         if let Some(idle) = peer.pool.take_quiet(*spares, self.settings.idle_timeout / 3) {
@@ -97,10 +97,7 @@ impl Inner {
                     }
                 }
             }
-            if self.starvation.is_starved() {
-                continue;
-            }
-            for target in &targets {
+            for target in targets.iter().filter(|_| self.policy.budget.has_spare()) {
                 for _ in 0..target.missing() {
                     target.peer.warming.fetch_add(1, Relaxed);
                     tasks.start(self.clone().open_spare(target.peer.clone(), target.addresses));
@@ -134,7 +131,7 @@ impl Inner {
         }
         wanted.sort_by_key(|(reason, ..)| Reverse(reason.demand.map(|demand| demand.latest)));
 
-        if !view.is_small() && wanted.iter().all(|(reason, ..)| reason.demand.is_none()) {
+        if view.is_large() && wanted.iter().all(|(reason, ..)| reason.demand.is_none()) {
             return Vec::new();
         }
 

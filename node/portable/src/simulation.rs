@@ -56,6 +56,7 @@ pub enum InjectedBug {
     NoticesGoOnlyDirectly,
     FarLeadersStay,
     DeposedLeadersDeclareLoss,
+    HandshakesAreNotRationed,
 }
 
 /// Code that few runs reach. A simulation counts them, since it proves nothing about code that it misses.
@@ -78,6 +79,8 @@ pub enum RareBranch {
     PulledNotice,
     NoticeTookDetour,
     NearerLeader,
+    Starved,
+    RationedHandshake,
 }
 
 /// The simulated process to which the running code belongs.

@@ -4,11 +4,12 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use starling_link::{Link, Peer};
+use starling_link::{Caller, Link, Peer};
 use starling_origin::Pool;
 use starling_proto::{
     NodeId,
     members::View,
+    pace::Timer,
     purge::Versions,
     ring::Hop,
     wire::{Call, Fetch, HttpRequest, Reply},
@@ -26,7 +27,6 @@ use crate::{
 
 /// TCP repeats a lost SYN only after this time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// A relay has this long for its own probe and the connection to it.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
 const RELAYS_TRIED: usize = 3;
@@ -77,7 +77,7 @@ impl Detour {
         loop {
             let view = relays.view();
             let is_due = match self.target {
-                Target::Shield(_) => !relays.is_starved(),
+                Target::Shield(_) => true,
                 Target::Origins { .. } => loss.is_bad() || self.state.receiver_count() > 0,
             };
             if is_due {
@@ -108,7 +108,7 @@ impl Detour {
                 (Some(_), None) => tracing::info!("the path to {} has recovered", self.name(&view)),
                 _ => {}
             }
-            sleep(PROBE_EVERY).await;
+            sleep(relays.parts.link.pace(None).of(Timer::PathProbe)).await;
             let is_over = match &self.target {
                 Target::Shield(node) => {
                     !loss.is_bad()

@@ -22,7 +22,7 @@ use starling_base::{
 };
 use starling_cache::{Accepted, OnProgress, Peers, RequestState, whereabouts};
 use starling_edge::{Edge, Service};
-use starling_link::{AskError, AskErrorKind, Caller as _, Carrier, Incoming, Link, Peer};
+use starling_link::{AskError, AskErrorKind, Carrier, Incoming, Link, Peer};
 use starling_origin::{
     BoxError, FetchError, FetchErrorKind, Pool, ResponseBody,
     parsed::{Request, Response},
@@ -391,11 +391,6 @@ impl Inner {
         }
     }
 
-    /// A starved node loses probes on any path, and further ones would starve it more.
-    pub fn is_starved(&self) -> bool {
-        self.parts.link.is_starved()
-    }
-
     /// The edge skips a suspect shield, so no fetch would put its path in doubt.
     async fn watch_shields(self: Arc<Self>) {
         let (mut ticks, mut fetched) = (ticks(SCAN_EVERY), None);
@@ -410,7 +405,7 @@ impl Inner {
                     && !view.is_in_ring(node)
             };
             let all = shields.iter().flat_map(|(_, shields)| shields.ring.nodes()).map(|(node, _)| *node);
-            let is_in_use = view.is_small() || fetched.is_some_and(|at| now - at < IN_USE_FOR);
+            let is_in_use = !view.is_large() || fetched.is_some_and(|at| now - at < IN_USE_FOR);
             // A relay needs a third PoP.
             let suspects = all.filter(|node| is_in_use && view.pops.others.len() > 1 && is_suspect(node));
             let has_relay = |node: &NodeId| {

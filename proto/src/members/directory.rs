@@ -52,6 +52,7 @@ impl Members {
                 members.insert(*id, record.member());
             }
         }
+        members.has_delegates = self.following.has_delegates;
         members.insert(self.me(), self.own_member(now));
         for id in &self.directory.unexpected {
             members.remove(id);

@@ -14,6 +14,7 @@ pub struct MemberMap {
     nodes: NodeMap<Member>,
     /// By name.
     pops: Vec<Pop>,
+    pub(super) has_delegates: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -180,7 +180,10 @@ impl Members {
             Input::Expelled(node) => self.expel(node, true, now, &mut outputs),
             Input::Tick => self.tick(now, &mut outputs),
             Input::Starved { for_ms } => {
-                self.frugal_until_ms = now + FRUGAL_MS;
+                // Less than a whole tick may come from one late timer.
+                if for_ms >= self.settings.heartbeat_ms / 2 {
+                    self.frugal_until_ms = now + FRUGAL_MS;
+                }
                 self.overlook(for_ms - for_ms / STARVED_SLOWDOWN, now);
             }
             Input::Silent(nodes) => self.on_silent(&nodes, now, &mut outputs),

@@ -87,7 +87,9 @@ impl Members {
     pub(super) fn follow(&mut self, now: UnixMs, out: &mut Vec<Output>) {
         let remote = self.directory.known.pops().filter(|pop| pop.name != self.place);
         let is_large = remote.map(|pop| pop.live.len()).sum::<usize>() > self.settings.remote_connections;
-        self.following.has_delegates = is_large && !self.expected.has_earlier_release;
+        let has_delegates = is_large && !self.expected.has_earlier_release;
+        self.has_changed |=
+            std::mem::replace(&mut self.following.has_delegates, has_delegates) != has_delegates;
         let could_follow = self.following.has_delegates && !self.is_speaker();
         self.following.since_ms = could_follow.then(|| self.following.since_ms.unwrap_or(now));
         if self.is_frugal() {

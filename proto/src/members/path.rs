@@ -4,6 +4,8 @@ use crate::{Backoff, UnixMs};
 
 /// Failures in a row after which a path is bad.
 const FAILURES_MAX: u8 = 2;
+/// A longer round trip takes effect within about so many answers.
+const RISE_SAMPLES: u32 = 8;
 
 /// How the last attempts to reach a node went. It says nothing about whether the node lives.
 #[derive(Clone, Debug, Default)]
@@ -11,13 +13,21 @@ pub(super) struct Path {
     failures: u8,
     /// Requests go elsewhere until a direct attempt succeeds.
     pub(super) is_bad: bool,
-    /// The last round-trip time.
     pub(super) rtt_us: Option<u32>,
 }
 
 impl Path {
+    /// With 0, the time is unknown.
     pub(super) fn worked(&mut self, took_us: u32) {
-        *self = Self { failures: 0, is_bad: false, rtt_us: Some(took_us) };
+        // An answer also takes the peer's work, so a quick one says more about the path than a slow one.
+        let rtt_us = match self.rtt_us {
+            _ if took_us == 0 => self.rtt_us,
+            Some(known_us) if known_us < took_us => {
+                Some(known_us + (took_us - known_us).div_ceil(RISE_SAMPLES))
+            }
+            _ => Some(took_us),
+        };
+        *self = Self { failures: 0, is_bad: false, rtt_us };
     }
 
     pub(super) fn failed(&mut self, for_certain: bool) {

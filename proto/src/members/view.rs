@@ -42,11 +42,11 @@ pub struct Member {
     pub versions: Versions,
     /// Unknown for nodes of other PoPs.
     pub routes: RouteStatus,
-    /// The last round-trip time over the link, in microseconds.
+    /// The round-trip time over the link, in microseconds.
     pub rtt_us: Option<u32>,
 }
 
-/// See [`View::is_small`].
+#[doc(hidden)]
 pub const SMALL_MESH_MAX: usize = 32;
 
 /// The mesh as this node sees it now; published whenever it changes.
@@ -110,8 +110,13 @@ impl Member {
 }
 
 impl View {
-    /// Whether each node can afford to prepare for what may never happen. In a larger mesh such work adds up at the few nodes
-    /// that it concerns.
+    /// Whether delegates speak for the PoPs. No node can then afford to prepare for what may never happen, since such work
+    /// adds up at the few nodes that it concerns.
+    pub fn is_large(&self) -> bool {
+        self.members.has_delegates
+    }
+
+    #[doc(hidden)]
     pub fn is_small(&self) -> bool {
         self.members.len() <= SMALL_MESH_MAX
     }

@@ -48,7 +48,7 @@ impl Members {
         let is_due = match &self.pace.published {
             Some((health, versions, was_busy)) if *health == own.health && !self.pace.is_urgent => {
                 let is_idle = !is_busy && !was_busy && *versions == own.versions;
-                let every = self.intervals() * if is_idle && self.is_large() { IDLE_FACTOR } else { 1 };
+                let every = self.intervals() * if is_idle && self.takes_turns() { IDLE_FACTOR } else { 1 };
                 // The id spreads the nodes over the period.
                 own.seq.wrapping_add(mix(self.me(), NodeId::default())).is_multiple_of(every)
             }
@@ -61,13 +61,14 @@ impl Members {
         is_due
     }
 
-    fn is_large(&self) -> bool {
+    /// Whether the PoP has so many nodes that they take turns at heartbeats and at watching.
+    fn takes_turns(&self) -> bool {
         self.pace.size > if self.following.has_delegates { SMALL_POP_OF_LARGE_MESH } else { SMALL_POP }
     }
 
     /// A busy node publishes one heartbeat in so many intervals.
     fn intervals(&self) -> u64 {
-        if self.is_large() { (self.pace.size / SENDERS) as u64 } else { 1 }
+        if self.takes_turns() { (self.pace.size / SENDERS) as u64 } else { 1 }
     }
 
     /// The other nodes of the ring by id, beginning after this one.
@@ -81,7 +82,7 @@ impl Members {
     pub(super) fn watch(&mut self, now: UnixMs, out: &mut Vec<Output>) {
         self.pace.size = 1 + self.successors().count();
         self.pace.watched.clear();
-        if !self.is_large() {
+        if !self.takes_turns() {
             return;
         }
         // The window widens behind each suspect, which may have been the watcher of the next nodes.
@@ -117,7 +118,7 @@ impl Members {
 
     /// Whether a probe of this node can only have been a routine ping.
     pub(super) fn is_only_pinged(&self, node: &NodeId) -> bool {
-        self.is_large() && self.near.get(node).is_some_and(|record| !record.needs_probes())
+        self.takes_turns() && self.near.get(node).is_some_and(|record| !record.needs_probes())
     }
 
     /// Pings a silent node directly, and then also through others.

@@ -28,6 +28,7 @@
 
 mod bounded;
 mod call;
+mod class;
 mod codec;
 mod facts;
 mod fetch;
@@ -47,6 +48,7 @@ pub use call::{
     Call, Committed, Comparison, Entered, Lease, NotCommitted, PopReceipt, Proposal, Reach, Receipt, Reply,
     SPREAD_MAX,
 };
+pub use class::{Class, Handling, OPERATOR_CALLS_MAX};
 pub use codec::{Message, VERSION, WireError, decode, encode};
 pub use facts::{
     Asked, Facts, FullAnswer, FullFetch, KeyedBody, KnownObject, ObjectFacts, Purpose, Routing, Sent,

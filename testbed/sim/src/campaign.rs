@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 
 use crate::{
     Options,
-    plan::Plan,
     run::{Verdict, Violation},
 };
 
@@ -90,7 +89,7 @@ fn judge(options: &Options, seed: u64, without: &[usize]) -> Verdict {
 /// Drops each incident without which the rule is still broken. Returns these, and the verdict without them.
 fn shrink(options: &Options, seed: u64, rule: &str) -> (Vec<usize>, Option<Verdict>) {
     let (mut without, mut shrunk) = (Vec::new(), None);
-    for number in (0..Plan::draw(seed, options.shape).incidents().count()).rev() {
+    for number in (0..options.plan(seed).incidents().count()).rev() {
         let fewer = [&[number], &without[..]].concat();
         let verdict = judge(options, seed, &fewer);
         if verdict.violations.iter().any(|found| found.rule == rule) {
@@ -101,7 +100,7 @@ fn shrink(options: &Options, seed: u64, rule: &str) -> (Vec<usize>, Option<Verdi
 }
 
 fn report(options: &Options, seed: u64, without: &[usize], verdict: &Verdict) {
-    let mut plan = Plan::draw(seed, options.shape);
+    let mut plan = options.plan(seed);
     plan.drop_incidents(without);
     let _in_one_piece = std::io::stdout().lock();
     print_violations(seed, verdict);

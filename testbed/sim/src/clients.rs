@@ -21,6 +21,7 @@ use crate::{edge::url_of, node::Node, plan::one_of, world::World};
 
 pub const OBJECTS: u32 = 8;
 const ATTEMPTS: u32 = 2;
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn object(number: u32) -> Object {
     let host = if number.is_multiple_of(2) { Host::Available } else { Host::Strict };
@@ -95,7 +96,7 @@ pub async fn publish(world: &World, mut rng: ChaCha8Rng) {
     let publication = Publication::new(world, scope, by, request(host, selector, wait));
     for attempt in 1..=ATTEMPTS {
         if let Some(node) = any_node(world, &mut rng)
-            && publication.purge_at(node, attempt).await
+            && matches!(publication.purge_at(node, attempt).await, Ended::Acknowledged { .. })
         {
             return;
         }
@@ -103,11 +104,20 @@ pub async fn publish(world: &World, mut rng: ChaCha8Rng) {
 }
 
 /// Changes one object at the origin, and purges it once at this node.
-pub async fn purge_url(node: &Node, &Object { host, group, name, .. }: &Object) {
-    let request = request(host, Selector::Url(url_of(host, group, name)), Wait::Applied);
+pub async fn purge_url(node: &Node, object: &Object) {
+    purge_and_wait(node, object, Wait::Applied, TIMEOUT).await;
+}
+
+pub async fn purge_and_wait(
+    node: &Node,
+    &Object { host, group, name, .. }: &Object,
+    wait: Wait,
+    timeout: Duration,
+) -> Ended {
+    let request = PurgeRequest { timeout, ..request(host, Selector::Url(url_of(host, group, name)), wait) };
     Publication::new(node.process.world, Scope::Object(host, group, name), By::Url, request)
         .purge_at(node, 1)
-        .await;
+        .await
 }
 
 fn request(host: Host, selector: Selector, wait: Wait) -> PurgeRequest {
@@ -116,7 +126,7 @@ fn request(host: Host, selector: Selector, wait: Wait) -> PurgeRequest {
         selectors: vec![selector],
         mode: Mode::Hard,
         wait,
-        timeout: Duration::from_secs(if wait == Wait::Fenced { 10 } else { 5 }),
+        timeout: if wait == Wait::Fenced { 2 * TIMEOUT } else { TIMEOUT },
         key: None,
     }
 }
@@ -141,8 +151,7 @@ impl Publication {
         Self { scope, by, version, request: PurgeRequest { key: Some(version.into()), ..request } }
     }
 
-    /// Returns whether the purge was acknowledged.
-    async fn purge_at(&self, node: &Node, attempt: u32) -> bool {
+    async fn purge_at(&self, node: &Node, attempt: u32) -> Ended {
         let world = node.process.world;
         let at_us = world.now_us();
         let ended = match node.process.run(node.purges.purge(self.request.clone())).await {
@@ -157,7 +166,6 @@ impl Publication {
             Some(Err(error)) => Ended::Refused { why: error.to_string() },
             None => Ended::Unknown { why: "the node has ended".to_owned() },
         };
-        let is_acknowledged = matches!(ended, Ended::Acknowledged { .. });
         world.record(Event::Purge(Purge {
             key: format!("v{}", self.version),
             attempt,
@@ -168,8 +176,8 @@ impl Publication {
             wait: self.request.wait.as_str().to_owned(),
             at_us,
             done_us: world.now_us(),
-            ended,
+            ended: ended.clone(),
         }));
-        is_acknowledged
+        ended
     }
 }

@@ -5,18 +5,23 @@ use std::{collections::BTreeMap, fmt};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use crate::plan::{Site, one_of};
+use crate::{
+    cpu::HANDSHAKE,
+    plan::{Site, one_of},
+};
 
 /// The default is a mesh on one continent, with good links and disks.
 #[derive(Default)]
 pub struct Geography {
     /// The round trip from each PoP to a common centre, through which all packets between PoPs travel.
-    remoteness_ms: BTreeMap<String, u64>,
+    pub remoteness_ms: BTreeMap<String, u64>,
     /// These two hold between PoPs.
     pub loss_percent: u32,
     pub bytes_per_ms: Option<u64>,
     /// Every sync takes this much longer.
     pub sync_ms: u64,
+    /// No seed draws it.
+    pub nodes_per_core: Option<u32>,
 }
 
 impl Geography {
@@ -30,6 +35,7 @@ impl Geography {
             loss_percent: one_of(rng, &[0, 0, 1, 5]),
             bytes_per_ms: one_of(rng, &[None, Some(1_250), Some(250)]),
             sync_ms: one_of(rng, &[0, 0, 0, 300]),
+            nodes_per_core: None,
         }
     }
 
@@ -51,13 +57,18 @@ impl Geography {
     pub fn step_ms(&self) -> u64 {
         let round_trip_ms = 2 * self.remoteness_ms.values().copied().max().unwrap_or_default();
         let resent_ms = if self.loss_percent > 0 { 400 } else { 0 };
-        round_trip_ms + resent_ms + self.sync_ms
+        // A step may wait for the handshakes of others.
+        let busy_ms = self.nodes_per_core.map_or(0, |nodes| (HANDSHAKE * nodes * 8).as_millis() as u64);
+        round_trip_ms + resent_ms + self.sync_ms + busy_ms
     }
 }
 
 impl fmt::Display for Geography {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { remoteness_ms, loss_percent, bytes_per_ms, sync_ms } = self;
+        let Self { remoteness_ms, loss_percent, bytes_per_ms, sync_ms, nodes_per_core } = self;
+        if let Some(nodes) = nodes_per_core {
+            write!(out, "{nodes} nodes share each core; ")?;
+        }
         if remoteness_ms.is_empty() {
             return out.write_str("the PoPs are near each other");
         }

@@ -16,6 +16,7 @@ use tracing::info;
 
 use crate::{
     chance::{Purpose, generator},
+    cpu::{self, STALL_MIN},
     disk::Condition,
     node::Node,
     plan::{Command, Departure, Incident, Loss, Step, What, one_of},
@@ -53,6 +54,22 @@ pub async fn happen(world: &'static World, incident: &Incident, began: Instant) 
             over.await;
             record(world, this, Fault::Resume);
             process.resume();
+        }
+        What::Starve { sharers } => {
+            // To the checker, it is paused now and then. If its handshakes can time out, its links are bad too.
+            record(world, this, Fault::Pause);
+            let has_bad_links = cpu::HANDSHAKE * sharers >= STALL_MIN;
+            if has_bad_links {
+                let (from, to) = (world.plan.sites[number].pop.clone(), "all".to_owned());
+                record(world, &[], |_| Fault::Link { from, to, impairment: Impairment::default() });
+            }
+            machine.core_sharers.store(sharers, Relaxed);
+            over.await;
+            record(world, this, Fault::Resume);
+            if has_bad_links {
+                record(world, &[], |_| Fault::Heal);
+            }
+            machine.core_sharers.store(world.plan.geography.nodes_per_core.unwrap_or(1), Relaxed);
         }
         What::Disk(condition) => {
             // A slow disk hangs for a while at each sync.
@@ -104,7 +121,7 @@ async fn restart_with_clock(world: &'static World, number: usize, off_ms: i64) {
 }
 
 /// Adds a fault to the paths, or with a `sign` of -1 takes it away. Returns it as the history has it.
-fn impair(world: &World, incident: &Incident, sign: i64) -> (Fault, Vec<usize>) {
+pub fn impair(world: &World, incident: &Incident, sign: i64) -> (Fault, Vec<usize>) {
     let (network, site) = (&world.network, &world.plan.sites[incident.node]);
     match &incident.what {
         What::Cut { from, to, one_way } => {
@@ -195,7 +212,7 @@ fn machines_of(world: &World, incident: &Incident) -> Vec<usize> {
 }
 
 /// Returns the node if another has all of its entries, since nothing is promised for what only a lost disk had.
-async fn end_processes(
+pub async fn end_processes(
     world: &'static World,
     incident: &Incident,
     departure: Option<&Departure>,
@@ -230,7 +247,7 @@ async fn end_processes(
     node.filter(|node| world.nodes().any(|other| other.logs.stamp().covers(&node.logs.stamp())))
 }
 
-async fn lose_data(node: &Node, loss: Loss) {
+pub async fn lose_data(node: &Node, loss: Loss) {
     let (world, machine) = (node.process.world, node.process.machine());
     if loss == Loss::Revoke
         && let Some(other) = world.nodes().next()
@@ -289,7 +306,7 @@ async fn operate(node: &Node, command: Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn record(world: &World, nodes: &[usize], fault: impl FnOnce(Nodes) -> Fault) {
+pub fn record(world: &World, nodes: &[usize], fault: impl FnOnce(Nodes) -> Fault) {
     let (fault, nodes) = (fault(selector(world, nodes)), world.plan.names(nodes));
     world.record(Event::Fault { at_us: world.now_us(), done_us: world.now_us(), fault, nodes, error: None });
 }

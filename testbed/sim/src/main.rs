@@ -3,6 +3,7 @@
 mod campaign;
 mod chance;
 mod clients;
+mod cpu;
 mod disk;
 mod edge;
 mod geography;
@@ -19,19 +20,24 @@ mod replay;
 mod revocations;
 mod run;
 mod rush;
+mod schedule;
+mod script;
 mod settle;
 mod story;
 mod team;
 mod world;
 mod writes;
 
-use std::{num::NonZeroUsize, ops::Range, process::ExitCode, time::Duration};
+use std::{num::NonZeroUsize, ops::Range, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::Parser;
 use starling_allocator as _;
 use starling_base::simulation::InjectedBug;
 
-use self::plan::{Plan, Shape};
+use self::{
+    plan::{Plan, Shape},
+    schedule::Schedule,
+};
 
 const BUGS: &[InjectedBug] = &[
     InjectedBug::GapsAreAppliedOver,
@@ -55,6 +61,7 @@ const BUGS: &[InjectedBug] = &[
     InjectedBug::NoticesGoOnlyDirectly,
     InjectedBug::FarLeadersStay,
     InjectedBug::DeposedLeadersDeclareLoss,
+    InjectedBug::HandshakesAreNotRationed,
 ];
 /// A run that takes longer for each of its nodes is in a loop in which no simulated time passes.
 const REAL_TIME_MAX: Duration = Duration::from_secs(60);
@@ -66,6 +73,9 @@ struct Options {
     /// Replay this seed, and tell its story.
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "keep_going", "jobs"])]
     seed: Option<u64>,
+    /// Play this written schedule instead of drawing a mesh and its faults.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["without", "measure", "Shape"])]
+    schedule: Option<PathBuf>,
     /// Leave out the incidents with these numbers.
     #[arg(long, value_name = "N,N", value_delimiter = ',', requires = "seed")]
     without: Vec<usize>,
@@ -95,12 +105,22 @@ struct Options {
 }
 
 impl Options {
+    fn schedule(&self) -> Option<Schedule> {
+        Schedule::read(self.schedule.as_ref()?).inspect_err(|why| fail(&format!("{why:#}"))).ok()
+    }
+
+    fn plan(&self, seed: u64) -> Plan {
+        self.schedule().map_or_else(|| Plan::draw(seed, self.shape), |schedule| schedule.plan(seed))
+    }
+
     /// The arguments that replay one seed.
     fn arguments(&self, seed: u64, without: &[usize]) -> Vec<String> {
         let without = Vec::from_iter(without.iter().map(usize::to_string)).join(",");
         let all = [
             ("--seed", Some(seed.to_string())),
             ("--without", Some(without).filter(|numbers| !numbers.is_empty())),
+            ("--schedule", self.schedule.as_ref().map(|file| file.display().to_string())),
+            ("--nodes-per-core", self.shape.nodes_per_core.map(|nodes| nodes.to_string())),
             ("--bug", self.bug.map(|bug| format!("{bug:?}"))),
             ("--nodes", self.shape.nodes.map(|nodes| nodes.to_string())),
             ("--regions", self.shape.regions.map(|regions| regions.to_string())),
@@ -112,6 +132,8 @@ impl Options {
 
 fn main() -> ExitCode {
     let options = Options::parse();
+    // A schedule that cannot be read is reported once, and not for each seed.
+    options.schedule();
     let has_passed = match options.seed {
         Some(seed) => replay(&options, seed),
         None => campaign::run(&options, options.seeds.clone()),
@@ -120,7 +142,7 @@ fn main() -> ExitCode {
 }
 
 fn replay(options: &Options, seed: u64) -> bool {
-    let mut plan = Plan::draw(seed, options.shape);
+    let mut plan = options.plan(seed);
     plan.drop_incidents(&options.without);
     // Tokio would keep the panic of a task to itself.
     std::panic::set_hook(Box::new(|panic| fail(&panic.to_string())));
@@ -139,7 +161,7 @@ fn replay(options: &Options, seed: u64) -> bool {
     } else {
         println!("seed {seed}\n{plan}");
     }
-    let verdict = run::run(plan, options.bug, !options.json);
+    let verdict = run::run(plan, options.schedule(), options.bug, !options.json);
     if options.json {
         println!("{}", serde_json::to_string(&verdict).expect("a verdict is JSON"));
     } else {

@@ -13,8 +13,6 @@ use crate::plan::{Plan, Site};
 /// A lost packet is sent again after this time.
 const RETRANSMIT_MS: u64 = 200;
 const JITTER_MS_MAX: i64 = 25;
-/// A connection, with its handshake, may take this long.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Network {
     /// By sender and receiver.

@@ -10,7 +10,7 @@ use starling_base::{
     tasks::{Supervisor, Tasks},
 };
 use starling_cluster::{
-    adapters::Prober,
+    adapters::{Prober, pass_reports},
     gossip::{self, Gossip, Local},
     purges::{LogParts, Purges, Replication, Seams},
     region::{self, HAND_OVER_TIMEOUT, Tuning},
@@ -86,18 +86,19 @@ impl Node {
         let profile = Profile { ticket: identity.ticket.clone(), incarnation, addresses, weight };
         let state = Members::new(profile, to_gossip.members.clone(), 0).state().clone();
         let hello = watch::Sender::new(Arc::new(Hello { state, roster: Vec::new() }));
-        let (greetings, news, probes) =
-            (mpsc::channel(QUEUE_MAX), mpsc::channel(QUEUE_MAX), mpsc::channel(QUEUE_MAX));
-        let link = Arc::new(Link {
-            process,
-            hello: hello.subscribe(),
-            greetings: greetings.0,
-            news: news.0,
-            state: Mutex::default(),
-        });
+        let (greetings, news, probes, reports) = (
+            mpsc::channel(QUEUE_MAX),
+            mpsc::channel(QUEUE_MAX),
+            mpsc::channel(QUEUE_MAX),
+            mpsc::channel(QUEUE_MAX),
+        );
+        let link = Arc::new(Link::new(process, hello.subscribe(), greetings.0, reports.0));
+        process.spawn(pass_reports(reports.1, news.0));
         let wires = gossip::Channels { greetings: greetings.1, link_news: news.1, probes: probes.0, hello };
         let (overlay, port) = Flooding::new(process);
         let (gossip, task) = Gossip::over(Box::new(overlay), to_gossip, Arc::new(identity), wires)?;
+
+        link.policy.follow(gossip.view());
 
         let settings = region_settings(process, id);
         let seams = Seams {
@@ -169,6 +170,7 @@ impl Node {
         tasks.keep("Raft", stop, self.replication.group.run(stop.clone()));
         self.replication.start(&TaskTracker::new(), &CancellationToken::new());
         self.process.spawn(expire_connections(self));
+        self.process.spawn(self.link.policy.budget.watch());
         self.process.spawn(async {
             loop {
                 sleep(SWEEP_EVERY).await;

@@ -13,7 +13,6 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_cluster::gossip::overlay::{Event, Message, MessageAcceptance, Overlay, Topic};
-use starling_link::Carrier;
 use starling_proto::NodeId;
 use tokio::{
     sync::mpsc,
@@ -21,6 +20,7 @@ use tokio::{
 };
 
 use crate::{
+    cpu,
     link::handshake,
     node::Node,
     process::Process,
@@ -149,7 +149,7 @@ impl Overlay for Flooding {
     fn dial(&mut self, node: NodeId, address: SocketAddr) -> Result<(), String> {
         let me = self.node();
         self.process.spawn(async move {
-            let peer = handshake(me.process, number_at(address), Carrier::Quic).await;
+            let peer = handshake(me, number_at(address), None).await;
             match peer.filter(|peer| peer.id == node && !peer.port.inbox.is_closed()) {
                 Some(peer) if peer.port.allowed.lock().contains(&me.id) => {
                     me.port.open(peer);
@@ -208,6 +208,7 @@ impl Overlay for Flooding {
         let (event, arrivals) = ready!(self.inbox.poll_recv(context)).expect("the port holds a sender");
         if let Event::Message(message) = &event {
             self.process.world.network.traffic.lock()[self.process.number].messages += 1;
+            self.process.spend(cpu::GOSSIP_MESSAGE);
             self.unjudged = arrivals.map(|arrivals| (message.clone(), arrivals));
         }
         Poll::Ready(event)

@@ -49,6 +49,20 @@ pub struct Limits {
     pub selectors_max: usize,
 }
 
+impl Default for Limits {
+    /// Those of a node without settings.
+    fn default() -> Self {
+        Self {
+            connections_target: 24,
+            voters_max: 5,
+            has_region_expect: false,
+            snapshot_every: 4_000,
+            log_entries_max: 200_000,
+            selectors_max: 2_000_000,
+        }
+    }
+}
+
 /// It begins with a whole mesh, and afterwards the mesh must become whole again.
 pub struct Round {
     pub incidents: Vec<Incident>,
@@ -77,6 +91,10 @@ pub enum What {
     /// All nodes of its region lose power.
     Blackout,
     Pause,
+    /// It gets one core, divided by this.
+    Starve {
+        sharers: u32,
+    },
     Disk(Condition),
     Clock {
         off_ms: i64,
@@ -153,6 +171,9 @@ pub struct Shape {
     /// The number of regions, instead of the 1 to 3 that the seed draws.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=13))]
     pub regions: Option<u8>,
+    /// So many nodes share each core throughout the run.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub nodes_per_core: Option<u32>,
 }
 
 impl Plan {
@@ -168,6 +189,7 @@ impl Plan {
             selectors_max: one_of(rng, &[6, 2_000_000, 2_000_000]),
         };
         let geography = Geography::draw(&mut generator(seed, Purpose::Geography, 0), &sites);
+        let geography = Geography { nodes_per_core: shape.nodes_per_core, ..geography };
         let mut plan = Self { seed, sites, geography, limits, replayed: Vec::new(), rounds: Vec::new() };
         while plan.rounds.iter().map(|round| round.lasts_ms).sum::<u64>() < ROUNDS_MS {
             plan.rounds.push(plan.draw_round(rng));
@@ -186,16 +208,9 @@ impl Plan {
                 site.name = format!("{}-1", site.pop);
             }
         }
-        let limits = Limits {
-            connections_target: 24,
-            voters_max: 5,
-            has_region_expect: false,
-            snapshot_every: 4_000,
-            log_entries_max: 200_000,
-            selectors_max: 2_000_000,
-        };
+        let geography = Geography { nodes_per_core: shape.nodes_per_core, ..Geography::default() };
         let replayed = vec![pop_size; replayed_pops];
-        Self { geography: Geography::default(), limits, replayed, rounds: Vec::new(), ..self }
+        Self { geography, limits: Limits::default(), replayed, rounds: Vec::new(), ..self }
     }
 
     pub fn incidents(&self) -> impl Iterator<Item = &Incident> {
@@ -261,13 +276,14 @@ impl Plan {
     }
 
     fn draw_fault(&self, rng: &mut ChaCha8Rng, node: usize) -> What {
-        match rng.random_range(0..21) {
+        match rng.random_range(0..23) {
             0 | 1 => What::Kill,
             2 | 17 => What::Stop(Departure::draw(rng)),
             18 | 19 => What::HandOver(Departure::draw(rng)),
             3 => What::PowerCut,
             4 => What::Blackout,
             5 => What::Pause,
+            21 | 22 => What::Starve { sharers: one_of(rng, &[10, 300, 1_000]) },
             6 => What::Disk(Condition::Full),
             7 => What::Disk(Condition::Hanging),
             8 | 9 => What::Disk(Condition::Slow { sync_ms: one_of(rng, &[100, 4_000, 4_000]) }),
@@ -304,6 +320,7 @@ impl Plan {
             What::PowerCut => format!("{name} loses power"),
             What::Blackout => format!("all nodes of {region} lose power"),
             What::Pause => format!("{name} is paused"),
+            What::Starve { sharers } => format!("{name} gets 1/{sharers} of a core"),
             What::Disk(condition) => format!("the disk of {name} {condition}"),
             What::Clock { off_ms } => format!("the clock of {name} is off by {} s", off_ms / 1_000),
             What::WrongStart { off_ms } => {

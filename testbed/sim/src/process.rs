@@ -2,21 +2,26 @@
 
 use std::{
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use starling_base::simulation::{Host, InjectedBug, RareBranch, hosted_by};
-use starling_testbed::chaos::history::Fact;
-use tokio::time::Instant;
+use starling_testbed::{
+    chaos::history::{Event, Fact},
+    faults::Fault,
+};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    cpu::{Cpu, STALL_MIN},
+    incidents::record,
     node::Node,
     plan::Site,
     world::{Machine, World},
@@ -32,7 +37,9 @@ pub struct Process {
     pub syncs: AtomicU64,
     started: Instant,
     is_running: AtomicBool,
-    paused_tasks: Mutex<Vec<Waker>>,
+    cpu: Cpu,
+    /// They wait for the CPU, or for the end of a pause.
+    paused_tasks: Arc<Mutex<Vec<Waker>>>,
     ended: CancellationToken,
 }
 
@@ -49,16 +56,37 @@ impl Process {
             syncs: 0.into(),
             started: Instant::now(),
             is_running: true.into(),
-            paused_tasks: Mutex::default(),
+            cpu: Cpu::default(),
+            paused_tasks: Arc::default(),
             ended: CancellationToken::new(),
         }));
         *process.machine().process.lock() = Some(process);
+        if process.machine().core_sharers.load(Relaxed) != world.plan.geography.nodes_per_core.unwrap_or(1) {
+            // To the checker, a start has ended the starvation of the machine.
+            record(world, &[number], Fault::Pause);
+        }
+        if world.plan.geography.nodes_per_core.is_some() {
+            tokio::spawn(process.ended.run_until_cancelled(process.record_stalls()));
+        }
         process.spawn(async move {
             if let Err(error) = Node::start(process).await {
                 tracing::error!("the node does not start: {error}");
                 process.kill();
             }
         });
+    }
+
+    /// A node of an overloaded mesh can stall without a fault. `testbed/chaos` tells the checker the same.
+    async fn record_stalls(&'static self) {
+        loop {
+            sleep(STALL_MIN / 2).await;
+            let (at_us, asked) = (self.world.now_us(), Instant::now());
+            self.work(Duration::ZERO).await;
+            if asked.elapsed() >= STALL_MIN {
+                let fact = Fact::Stalls { for_us: asked.elapsed().as_micros() as u64 };
+                self.world.record(Event::Observed { node: self.site().name.clone(), at_us, fact });
+            }
+        }
     }
 
     pub fn site(&self) -> &'static Site {
@@ -80,6 +108,17 @@ impl Process {
     /// Does a client's work in this process. It is `None` if the process ends first.
     pub async fn run<T>(&'static self, work: impl Future<Output = T>) -> Option<T> {
         self.ended.run_until_cancelled(hosted_by(self, work)).await
+    }
+
+    /// Makes the process busy for as long as this work takes it.
+    pub fn spend(&self, work: Duration) {
+        self.cpu.spend(work, self.machine().core_sharers.load(Relaxed));
+    }
+
+    /// The same, after the tasks that wait already, and until the work is done.
+    pub async fn work(&'static self, work: Duration) {
+        hosted_by(self, async { self.spend(work) }).await;
+        hosted_by(self, async {}).await;
     }
 
     pub fn pause(&self) {
@@ -119,10 +158,18 @@ impl Host for Process {
     }
 
     fn poll_running(&self, context: &mut Context<'_>) -> Poll<()> {
-        if self.is_running() {
+        let busy_until = self.cpu.busy_until();
+        if self.is_running() && busy_until.is_none() {
             return Poll::Ready(());
         }
-        self.paused_tasks.lock().push(context.waker().clone());
+        let mut paused_tasks = self.paused_tasks.lock();
+        if let Some(until) = busy_until.filter(|_| paused_tasks.is_empty() && self.is_running()) {
+            let paused_tasks = Arc::clone(&self.paused_tasks);
+            tokio::spawn(
+                sleep_until(until).map(move |()| paused_tasks.lock().drain(..).for_each(Waker::wake)),
+            );
+        }
+        paused_tasks.push(context.waker().clone());
         Poll::Pending
     }
 

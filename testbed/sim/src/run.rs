@@ -25,6 +25,8 @@ use crate::{
     plan::{Plan, Round},
     process::Process,
     revocations::revoke_and_use,
+    schedule::Schedule,
+    script,
     settle::settle,
     story,
     team::Team,
@@ -63,10 +65,19 @@ pub struct Violation {
 }
 
 /// A process can do this only once.
-pub fn run(plan: Plan, bug: Option<InjectedBug>, tells_story: bool) -> Verdict {
-    in_world(plan, bug, tells_story, async |world| {
-        live(world).await;
-        verdict(world)
+pub fn run(plan: Plan, schedule: Option<Schedule>, bug: Option<InjectedBug>, tells_story: bool) -> Verdict {
+    in_world(plan, bug, tells_story, async move |world| {
+        let team: &Team = Box::leak(Box::default());
+        begin_history(world);
+        let failure = match &schedule {
+            Some(schedule) => script::play(world, team, schedule).await.err(),
+            None => live(world, team).map(|()| None).await,
+        };
+        let mut verdict = verdict(world);
+        verdict
+            .violations
+            .extend(failure.map(|why| Violation { rule: "schedule".to_owned(), what: format!("{why:#}") }));
+        verdict
     })
 }
 
@@ -100,8 +111,8 @@ fn in_world<T: Send + 'static>(
     std::thread::spawn(simulate).join().expect("a panic ends the process")
 }
 
-async fn live(world: &'static World) {
-    let (plan, team): (_, &Team) = (&world.plan, Box::leak(Box::default()));
+fn begin_history(world: &World) {
+    let plan = &world.plan;
     let members = plan.sites.iter().filter(|site| site.is_durable);
     world.record(Event::Run(Run {
         seed: plan.seed,
@@ -115,10 +126,13 @@ async fn live(world: &'static World) {
     let step_ms = plan.geography.step_ms();
     world.observe(&plan.sites[0], Fact::UsualCommandMs(USUAL_COMMAND_MS + COMMAND_STEPS * step_ms));
     world.observe(&plan.sites[0], Fact::WritesSeenWithinMs(WRITE_SEEN_MS + WRITE_STEPS * step_ms));
+}
+
+async fn live(world: &'static World, team: &'static Team) {
     if !become_whole(world, team).await {
         return;
     }
-    for (number, round) in (1..).zip(&plan.rounds) {
+    for (number, round) in (1..).zip(&world.plan.rounds) {
         tracing::info!("== round {number}");
         play(world, team, number, round).await;
         if !become_whole(world, team).await {
@@ -177,7 +191,7 @@ async fn start_all(world: &'static World) {
 }
 
 /// Starts all nodes, lets the mesh settle, and asks every node for everything.
-async fn become_whole(world: &'static World, team: &Team) -> bool {
+pub async fn become_whole(world: &'static World, team: &Team) -> bool {
     start_all(world).await;
     if !settle(world).await {
         return false;

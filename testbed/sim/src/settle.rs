@@ -13,13 +13,16 @@ use tokio::time::{Instant, sleep};
 use crate::{node::Node, world::World};
 
 const SETTLE_MAX: Duration = Duration::from_secs(60);
+/// Each node that shares a core adds this much.
+const SETTLE_PER_SHARER: Duration = Duration::from_secs(4);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The smallest mesh that is nearly full has this many PoPs of one node.
 const NEARLY_FULL_NODES_MIN: usize = 400;
 
 /// Returns whether it became whole.
 pub async fn settle(world: &World) -> bool {
-    let (at_us, deadline) = (world.now_us(), Instant::now() + SETTLE_MAX);
+    let more = SETTLE_PER_SHARER * world.plan.geography.nodes_per_core.unwrap_or(0);
+    let (at_us, deadline) = (world.now_us(), Instant::now() + SETTLE_MAX + more);
     let is_well = |node: &Node| problems(node).is_empty() && node.pops_without_weight().is_empty();
     let is_whole = || defect(world).is_none() && world.nodes().all(is_well);
     // One look could fall between two steps of a change.

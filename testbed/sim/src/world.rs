@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed},
 };
 
 use libp2p_identity::Keypair;
@@ -51,6 +51,8 @@ pub struct Machine {
     pub key: Mutex<Keypair>,
     pub disk: Disk,
     pub clock_off_ms: AtomicI64,
+    /// Its node gets one core, divided by this.
+    pub core_sharers: AtomicU32,
     pub process: Mutex<Option<&'static Process>>,
 }
 
@@ -60,6 +62,7 @@ impl World {
             key: Mutex::new(new_key()),
             disk: Disk { sync_ms: plan.geography.sync_ms, ..Disk::default() },
             clock_off_ms: 0.into(),
+            core_sharers: plan.geography.nodes_per_core.unwrap_or(1).into(),
             process: Mutex::default(),
         };
         let replayed = |(number, size): (usize, &usize)| {
@@ -82,7 +85,7 @@ impl World {
         }))
     }
 
-    /// Each call gives a later time, since the checker orders events by it, and work takes no simulated time.
+    /// Each call gives a later time, since the checker orders events by it.
     pub fn now_us(&self) -> Micros {
         let now_us = (self.started.elapsed().as_micros() as Micros).max(self.last_us.load(Relaxed) + 1);
         self.last_us.store(now_us, Relaxed);

@@ -22,6 +22,26 @@ fn fifty_seeds_break_no_rule() {
 }
 
 #[test]
+fn each_written_schedule_holds() {
+    let files = std::fs::read_dir("schedules").expect("the directory is there");
+    let mut count = 0;
+    for file in files.map(|entry| entry.expect("it can be read").path()) {
+        let (has_passed, output) = simulate(&format!("--seeds 2 --jobs 1 --schedule {}", file.display()));
+        assert!(has_passed, "{output}");
+        count += 1;
+    }
+    assert!(count > 0);
+}
+
+#[test]
+fn a_schedule_fails_at_the_line_that_does_not_hold() {
+    let file = format!("{}/wrong-schedule.txt", env!("CARGO_TARGET_TMPDIR"));
+    std::fs::write(&file, "pop eu lon 3\nsettle\nkill lon-1+lon-2\npurge lon-3\n").expect("it is written");
+    let (has_passed, output) = simulate(&format!("--seeds 1 --schedule {file}"));
+    assert!(!has_passed && output.contains(":4: `purge lon-3`: a purge at lon-3 has failed"), "{output}");
+}
+
+#[test]
 fn one_seed_gives_one_trace_in_any_process_and_with_its_story() {
     let trace = |seed: u64| {
         let verdict: serde_json::Value =
@@ -83,10 +103,29 @@ mod long {
                 "PulledNotice",
                 "NoticeTookDetour",
                 "NearerLeader",
+                "Starved",
             ] {
                 assert!(output.contains(&format!("reached {branch}")), "{branch} is missing:\n{output}");
             }
         }
+    }
+
+    #[test]
+    fn each_written_schedule_holds_with_a_hundred_seeds() {
+        for file in std::fs::read_dir("schedules").expect("the directory is there") {
+            let file = file.expect("it can be read").path().canonicalize().expect("it exists");
+            let (has_passed, output) = simulate(&format!("--seeds 100 --schedule {}", file.display()));
+            assert!(has_passed, "{output}");
+        }
+    }
+
+    #[test]
+    fn a_starved_mesh_forms_only_because_handshakes_are_rationed() {
+        let starved = "--seeds 1..2 --keep-going --nodes 40 --pop-size 4 --regions 3 --nodes-per-core 150";
+        let (has_passed, output) = simulate(starved);
+        assert!(has_passed && output.contains("reached RationedHandshake"), "{output}");
+        let (has_passed, output) = simulate(&format!("{starved} --bug HandshakesAreNotRationed"));
+        assert!(!has_passed && output.contains("the mesh is not whole"), "{output}");
     }
 
     #[test]

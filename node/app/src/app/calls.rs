@@ -1,20 +1,17 @@
 //! Routes each call of a peer to the module that answers it.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, mem::discriminant, sync::Arc};
 
 use starling_acme::Acme;
 use starling_admin::admin::AdminState;
 use starling_analytics::Analytics;
 use starling_base::{secret::ClusterSecret, tasks::Tasks};
-use starling_cluster::{
-    calls::{self, OPERATOR_CALLS_MAX, class},
-    purges::Replication,
-};
+use starling_cluster::{calls, purges::Replication};
 use starling_edge::Edge;
 use starling_link::IncomingCall;
 use starling_proto::{
     NodeId,
-    wire::{Call, Refusal, Reply},
+    wire::{Call, OPERATOR_CALLS_MAX, Refusal, Reply},
 };
 use starling_state::lists::GeoFiles;
 use starling_telemetry::Telemetry;
@@ -68,12 +65,11 @@ impl Calls {
 
     /// Returns a handler that never waits. Dropping it aborts the calls in progress.
     pub fn into_handler(self) -> impl FnMut(IncomingCall) + Send {
-        let (this, mut classes) = (Arc::new(self), HashMap::<_, JoinSet<()>>::new());
+        let (this, mut kinds) = (Arc::new(self), HashMap::<_, JoinSet<()>>::new());
         move |IncomingCall { from, call, reply }| {
-            let (class, max) = class(&call);
-            let tasks = classes.entry(class).or_default();
+            let tasks = kinds.entry(discriminant(&call)).or_default();
             while tasks.try_join_next().is_some() {}
-            if tasks.len() < max {
+            if tasks.len() < call.handling().at_once_max {
                 let this = Arc::clone(&this);
                 tasks.start(async move { drop(reply.send(this.answer(from, call).await)) });
             } else {

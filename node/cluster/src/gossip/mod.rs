@@ -158,7 +158,7 @@ struct Requests {
     /// An address to replace the current one.
     advertised: Mutex<Option<std::net::IpAddr>>,
     roster: Mutex<Option<Arc<Roster>>>,
-    /// Carries the requests for news, and knows whether the node is starved.
+    /// Carries the requests for news, and knows the node's pace.
     link: OnceLock<Arc<dyn Caller>>,
     /// Wakes the task for a request that should not wait for its next tick.
     urgent: Notify,
@@ -232,7 +232,7 @@ impl Gossip {
     /// Sets the nodes that are expected, and those that are revoked.
     pub fn expect(&self, roster: Arc<Roster>) {
         // In a large mesh, each node that joins would cost every other a view.
-        let is_urgent = self.view().borrow().is_small();
+        let is_urgent = !self.view.borrow().is_large();
         *self.requests.roster.lock() = Some(roster);
         if is_urgent {
             self.requests.urgent.notify_one();

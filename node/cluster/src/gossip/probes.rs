@@ -1,4 +1,4 @@
-//! Non-blocking requests from gossip to the link.
+//! Non-blocking requests from gossip to the link, which limits their time.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -7,6 +7,7 @@ use starling_link::{Caller, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::{Addresses, NewsRequest, PopNews},
+    pace::Timer,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -15,11 +16,7 @@ use super::{Probe, VerifiedHello, seeds};
 /// Concurrent probes. Further ones are refused, and the caller retries later.
 const UNDER_WAY_MAX: usize = 128;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// The link ends a greeting much earlier, unless this node is starved.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(20);
-/// The other delegate can still be asked before the news is stale.
-const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why an address is greeted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +70,7 @@ impl Probes {
     /// Looks up the addresses of a seed.
     pub fn resolve(&mut self, seed: usize, name: String) {
         let found = async move {
-            let found = tokio::time::timeout(TIMEOUT, seeds::resolve(&name)).await;
+            let found = tokio::time::timeout(LOOKUP_TIMEOUT, seeds::resolve(&name)).await;
             let found = found.unwrap_or_else(|_| Err("the name lookup timed out".to_owned()));
             ProbeResult::Resolved { seed, found }
         };
@@ -88,12 +85,8 @@ impl Probes {
         };
         let (reply, replied) = oneshot::channel::<Result<VerifiedHello, String>>();
         let done = async move {
-            let peer_hello = match tokio::time::timeout(GREETING_TIMEOUT, replied).await {
-                Ok(Ok(peer_hello)) => peer_hello.map(Box::new),
-                Ok(Err(_)) => return ProbeResult::NotGreeted(reason),
-                Err(_) => Err("the request timed out".to_owned()),
-            };
-            ProbeResult::Greeted { reason, address, peer_hello }
+            let Ok(peer_hello) = replied.await else { return ProbeResult::NotGreeted(reason) };
+            ProbeResult::Greeted { reason, address, peer_hello: peer_hello.map(Box::new) }
         };
         self.begin(Probe::Greet { address, expected, reply }, done.boxed())
     }
@@ -102,20 +95,17 @@ impl Probes {
     pub fn probe(&mut self, target: NodeId, addresses: Addresses, via: Option<(NodeId, Addresses)>) -> bool {
         let (reply, replied) = oneshot::channel();
         let through = via.map(|(node, _)| node);
-        let done = async move {
-            match tokio::time::timeout(TIMEOUT, replied).await {
-                Ok(Ok(took)) => ProbeResult::Probed { target, via: through, took },
-                Ok(Err(_)) => ProbeResult::Unsent,
-                Err(_) => ProbeResult::Probed { target, via: through, took: None },
-            }
-        };
+        let done = replied.map(move |took| {
+            took.map_or(ProbeResult::Unsent, |took| ProbeResult::Probed { target, via: through, took })
+        });
         self.begin(Probe::Ping { target, via, addresses, reply }, done.boxed())
     }
 
     /// Starts a request for news. A node has one in flight at most.
     pub fn ask_for_news(&mut self, link: Arc<dyn Caller>, peer: Peer, request: NewsRequest) {
         let done = async move {
-            ProbeResult::News(rpc::call(&*link, peer, rpc::News { request }, NEWS_TIMEOUT).await.ok())
+            let timeout = link.pace(Some(peer.id)).of(Timer::Call);
+            ProbeResult::News(rpc::call(&*link, peer, rpc::News { request }, timeout).await.ok())
         };
         self.under_way.push(done.boxed());
     }

@@ -7,6 +7,7 @@ use starling_link::{Caller, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::View,
+    pace::Timer,
     purge::{EntryId, Region},
     wire::{PopReceipt, Receipt, Reply},
 };
@@ -20,8 +21,6 @@ use crate::{gossip::Gossip, region::GroupStatus};
 
 /// One request waits at most this long for all acknowledgements, and is then repeated.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The extra allowance for the network.
-const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum delay before an incomplete receipt is requested again.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// The limit of concurrent requests, each of which occupies a call slot to the leader.
@@ -182,7 +181,8 @@ impl AckTracker {
             nodes.sort_by_key(|node| (Some(*node) != leader, !voters.contains(node)));
             // In its own region only the leader answers a node. One outside the group must look for it.
             let count = if id.region == *region { voters.len().max(1) } else { ASKED_MAX };
-            let give_up = Instant::now() + wait + 2 * CALL_TIMEOUT;
+            let allowance = self.0.parts.link.pace(nodes.first().copied()).of(Timer::Receipt);
+            let give_up = Instant::now() + wait + 2 * allowance;
             for node in nodes.into_iter().take(count) {
                 receipt = self.ask_for_names(node, id, wait).await;
                 if receipt.is_some() || Instant::now() >= give_up {
@@ -212,7 +212,7 @@ impl AckTracker {
     async fn ask(&self, node: NodeId, id: &EntryId, wait: Duration, form: Form) -> Option<PopReceipt> {
         let (link, peer) = (&*self.0.parts.link, Peer::of(&self.0.parts.view.borrow(), node)?);
         let (id, wait_ms) = (id.clone(), u32::try_from(wait.as_millis()).unwrap_or(u32::MAX));
-        let timeout = wait + CALL_TIMEOUT;
+        let timeout = wait + link.pace(Some(node)).of(Timer::Receipt);
         let permit = tokio::time::timeout(timeout, self.0.permits.acquire()).await.ok()?;
         let reply = match form {
             Form::ByPop => rpc::call(link, peer, rpc::PopReceipt { id, wait_ms }, timeout).await,

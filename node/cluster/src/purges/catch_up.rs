@@ -1,6 +1,6 @@
 //! Step 4: a node pulls the entries that no push has brought.
 
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join_all;
 use starling_base::clock::next_tick;
@@ -8,6 +8,7 @@ use starling_link::{Incoming, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::Status,
+    pace::Timer,
     purge::{Stamp, Versions},
     wire::{Call, Comparison, Reply},
 };
@@ -21,17 +22,17 @@ use super::{
     Replication,
     converge::has_passed,
     push::last,
-    replicate::{CALL_TIMEOUT, ROUNDS_MAX, Replicator},
+    replicate::{ROUNDS_MAX, Replicator},
 };
 
 /// The limit of fetches that wait for one peer's entries.
 const WAITING_MAX: usize = 1_024;
+/// A peer that is ahead by so many entries may have dropped the next ones.
+const FAR_BEHIND: u64 = 1_000;
 
 /// A node looks this often whether peers can call it.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// While they cannot, it pulls this often.
-pub(crate) const PULL_EVERY: Duration = Duration::from_millis(200);
-/// It pulls from so many voters at once. With more of them, each has its turn less often.
+/// While they cannot, it pulls from so many voters at once. With more of them, each has its turn less often.
 const PULLS_MAX: usize = 8;
 
 impl Replication {
@@ -39,8 +40,7 @@ impl Replication {
     /// voters of all regions: the leaders are among them, and each pull says what the node has.
     pub(super) async fn pull_while_unreached(self) {
         loop {
-            // A starved node also misses pings, and pulls would starve it further.
-            if self.group.unreached_by().is_empty() || self.link.is_starved() {
+            if self.group.unreached_by().is_empty() {
                 next_tick(LOOK_EVERY).await;
                 continue;
             }
@@ -50,12 +50,13 @@ impl Replication {
                     && view.members.get(voter).is_some_and(|member| member.status == Status::Alive)
             };
             let voters = Vec::from_iter(roster.voters.values().flatten().filter(is_alive));
+            let pause = self.link.pace(None).of(Timer::Pull);
             if voters.is_empty() {
-                sleep(PULL_EVERY).await;
+                sleep(pause).await;
             }
             for turn in voters.chunks(PULLS_MAX) {
                 let pulls = turn.iter().map(|voter| self.replicator.anti_entropy(**voter));
-                tokio::join!(join_all(pulls), sleep(PULL_EVERY));
+                tokio::join!(join_all(pulls), sleep(pause));
             }
         }
     }
@@ -109,9 +110,24 @@ impl Replicator {
         let parts = &self.0.parts;
         let peer = Peer::of(&parts.view.borrow(), with)?;
         let (here, digest) = (Versions::clone(&parts.store.stamp()), parts.store.catalog().borrow().digest());
+        let is_far_behind = parts.view.borrow().members.get(&with).is_some_and(|there| {
+            let mut logs = there.versions.iter();
+            logs.any(|(region, at)| {
+                here.get(region).filter(|own| own.epoch == at.epoch).map_or(0, |own| own.index) + FAR_BEHIND
+                    < at.index
+            })
+        });
         let asked_ms = parts.clock.up_ms();
         let (call, earlier) = (Call::Compare(here.clone(), digest), || Call::Missing(here.clone()));
-        match rpc::call_or_earlier(&*parts.link, peer, call, earlier, CALL_TIMEOUT).await {
+        // The reply may then be a whole catalog, so each failure doubles the time for it.
+        let failures = if is_far_behind { self.0.convergence.failed_pulls.fetch_add(1, Relaxed) } else { 0 };
+        let timeout = (self.timeout(Timer::Call, with) * (1 << failures.min(4)))
+            .min(self.timeout(Timer::Catalog, with));
+        let reply = rpc::call_or_earlier(&*parts.link, peer, call, earlier, timeout).await;
+        if reply.is_ok() {
+            self.0.convergence.failed_pulls.store(0, Relaxed);
+        }
+        match reply {
             Ok(Reply::Compared(comparison)) => {
                 self.note_clock(with, comparison.now_ms, asked_ms);
                 Some(comparison)
@@ -136,7 +152,7 @@ impl Replicator {
             let this = self.clone();
             async move {
                 // After a timeout, the next round brings the rest.
-                let _ = timeout(CALL_TIMEOUT, this.anti_entropy(from)).await;
+                let _ = timeout(this.timeout(Timer::Call, from), this.anti_entropy(from)).await;
                 (from, fetches)
             }
         };

@@ -4,8 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
+    sync::{Arc, atomic::AtomicU32},
 };
 
 use parking_lot::Mutex;
@@ -14,14 +13,13 @@ use starling_link::{Peer, rpc};
 use starling_proto::{
     NodeId, UnixMs,
     members::Status,
+    pace::Timer,
     purge::{Batch, Input, ServiceChange, Versions},
     wire::{Call, Comparison, Refusal, Reply},
 };
 
 use super::replicate::Replicator;
 
-/// A catalog has some megabytes at most.
-const CATALOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// Digests also differ while a change is on its way, so they count at once only at equal positions. Under a stream of purges those
 /// may never be equal. So many mismatches in a row, while this node's catalog stays the same, are taken for a real difference.
 const STEADY_MISMATCHES_MAX: u32 = 3;
@@ -34,6 +32,8 @@ const WITNESSES_MAX: usize = 3;
 #[derive(Default)]
 pub(super) struct Convergence {
     mismatches: Mutex<Mismatches>,
+    /// The pulls from peers far ahead that have had no reply since the last one that had.
+    pub failed_pulls: AtomicU32,
     /// Held during a merge. It holds both digests after the last one, which need not be repeated.
     merged: tokio::sync::Mutex<Option<(u64, u64)>>,
     /// Buckets whose head a merge has replaced, without the purge that belongs to it.
@@ -131,7 +131,14 @@ impl Replicator {
         let parts = &self.0.parts;
         let (peer, own) = (Peer::of(&parts.view.borrow(), node)?, parts.store.catalog().borrow().clone());
         let call = Call::CatalogPart(own.range_digests());
-        let reply = rpc::call_or_earlier(&*parts.link, peer, call, || Call::Catalog, CATALOG_TIMEOUT).await;
+        let reply = rpc::call_or_earlier(
+            &*parts.link,
+            peer,
+            call,
+            || Call::Catalog,
+            self.timeout(Timer::Catalog, node),
+        )
+        .await;
         match reply.ok()? {
             Reply::CatalogPart(versions, part) => Some((versions, own.completing(part))),
             Reply::Catalog(versions, encoded) => Some((versions, encoded)),

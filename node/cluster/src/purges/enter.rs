@@ -16,17 +16,14 @@ use starling_link::{
 use starling_proto::{
     NodeId,
     members::View,
+    pace::Timer,
     purge::Versions,
     roster::{Lagging, Roster},
     wire::{Entered, Refusal, Reply},
 };
 use tokio::time::{sleep, timeout};
 
-use super::{
-    Replication,
-    converge::has_passed,
-    replicate::{CALL_TIMEOUT, Replicator},
-};
+use super::{Replication, converge::has_passed, replicate::Replicator};
 
 /// A voter waits this long for gossip to show it the node, which then asks again.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -112,7 +109,9 @@ impl Replicator {
             let view = Arc::clone(&parts.view.borrow());
             let peer = Peer::of(&view, voter)?;
             let incarnation = view.members.get(&view.me)?.profile.incarnation;
-            match rpc::call(&*parts.link, peer, rpc::Enter { incarnation }, CALL_TIMEOUT).await {
+            match rpc::call(&*parts.link, peer, rpc::Enter { incarnation }, self.timeout(Timer::Call, voter))
+                .await
+            {
                 Ok(Some(entered)) => {
                     for (region, at) in entered.versions.iter() {
                         self.report_position(voter, region, Some(at));

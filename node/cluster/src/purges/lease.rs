@@ -27,6 +27,7 @@ use starling_proto::{
     Backoff, NodeId,
     fence::{Fence, named},
     members::{Member, Status, View},
+    pace::{Pace, Timer},
     purge::{Region, Stamp, Version},
     roster::Roster,
     wire::{Lease, Reply},
@@ -43,8 +44,8 @@ use crate::region::CANDIDATES_MAX;
 
 /// Renewal rounds per lease period.
 const RENEWALS: u32 = 4;
-/// An unfenced delegate retries at least this often.
-const SEEK_EVERY: Duration = Duration::from_millis(250);
+/// The least pause between two rounds.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// The least and the longest time after which a round goes on without the answer to a call.
 const CALL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// The call goes on for so many times as long, since a far region cannot answer sooner.
@@ -62,6 +63,9 @@ pub trait Heads: Send + Sync + 'static {
     fn of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Lease>>;
     /// That node's leases.
     fn leases(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Vec<Lease>>>;
+    fn pace(&self) -> Pace {
+        Pace::default()
+    }
 }
 
 pub(super) struct Parts {
@@ -140,7 +144,7 @@ impl Leases {
                 }
                 Some(_) = renewing.join_next() => {
                     // Even a slow round is followed by a pause.
-                    next = (began + self.pause()).max(Instant::now() + SEEK_EVERY.min(*fence / RENEWALS));
+                    next = (began + self.pause(heads.pace())).max(Instant::now() + PAUSE_MIN.min(*fence / RENEWALS));
                 }
                 () = sleep_until(next), if renewing.is_empty() => {
                     began = Instant::now();
@@ -195,15 +199,11 @@ impl Leases {
     }
 
     /// The interval between the starts of two rounds.
-    fn pause(&self) -> Duration {
+    fn pause(&self, pace: Pace) -> Duration {
         let every = self.0.parts.fence / RENEWALS;
-        // Only the delegate retries an unreachable region quickly, and a large mesh has too many delegates even for that.
+        // Only the delegate retries an unreachable region quickly.
         let is_delegate = self.delegate().is_none();
-        let soonest = if is_delegate && self.0.parts.view.borrow().is_small() {
-            SEEK_EVERY.min(every)
-        } else {
-            every / 2
-        };
+        let soonest = if is_delegate { pace.of(Timer::LeaseRetry).min(every) } else { every / 2 };
         match Duration::from_millis(self.remaining_ms()) {
             Duration::ZERO if is_delegate => soonest,
             Duration::ZERO => every,
@@ -233,7 +233,7 @@ impl Leases {
         if by_delegate {
             self.leave_to_delegate(&mut due);
         }
-        let asked_max = if by_delegate && !view.borrow().is_small() { 1 } else { ASKED_MAX };
+        let asked_max = if by_delegate && view.borrow().is_large() { 1 } else { ASKED_MAX };
         join_all(due.into_iter().map(|region| async move {
             let asked = self.renew_one(heads, region.clone(), asked_max, timeout);
             let is_renewed = tokio::time::timeout(2 * timeout, asked).await.unwrap_or(false);
@@ -427,6 +427,10 @@ impl Heads for Replication {
 
     fn leases(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Vec<Lease>>> {
         self.ask(node, rpc::Leases {}, timeout)
+    }
+
+    fn pace(&self) -> Pace {
+        self.link.pace(None)
     }
 }
 

@@ -68,6 +68,7 @@ use starling_store::{Logs, Store};
 use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub(crate) use self::catch_up::LOOK_EVERY;
 pub use self::{
     acknowledge::AckTracker,
     hiding::{UrlHasSecret, UrlHiding},
@@ -82,10 +83,6 @@ use self::{
     metrics::Proposals,
     propose::{Deadline, Failure, Regions},
     recent_purges::RecentPurges,
-};
-pub(crate) use self::{
-    catch_up::{LOOK_EVERY, PULL_EVERY},
-    replicate::CALL_TIMEOUT,
 };
 
 /// The timeout of a change whose caller sets none.

@@ -7,15 +7,13 @@ use starling_link::{AskError, AskErrorKind, Peer, rpc};
 use starling_proto::{
     NodeId,
     members::PopMembers,
+    pace::{Timer, time_to_send},
     purge::{Batch, Region, Version},
     wire::{Call, Reach, Refusal, Reply},
 };
 
-use super::replicate::{CALL_TIMEOUT, ROUNDS_MAX, Replicator};
+use super::replicate::{ROUNDS_MAX, Replicator};
 use crate::relay;
-
-/// The timeout of a relayed push. It also delays the reply to the original sender.
-const RELAY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Replicator {
     /// Pushes all entries after `after` to a node, which forwards them to `relay`. Returns the reported positions, or
@@ -70,7 +68,8 @@ impl Replicator {
         if !has_earlier_release && let Some(batch) = self.following(region, Some(after)).await {
             let peer = Peer::of(&parts.view.borrow(), to).ok_or(None)?;
             let (sent, entries) = (last(&batch), batch.entries.len() as u64);
-            match parts.link.call(peer, Call::PushToPop { batch, digest: pop.digest }, CALL_TIMEOUT).await {
+            let timeout = self.push_timeout(to, &batch);
+            match parts.link.call(peer, Call::PushToPop { batch, digest: pop.digest }, timeout).await {
                 Ok(Reply::PopReached) => {
                     reach(RareBranch::PopAcknowledgedAsWhole);
                     parts.counters.entries_pushed.add(entries);
@@ -105,11 +104,16 @@ impl Replicator {
         }
     }
 
+    fn push_timeout(&self, to: NodeId, batch: &Batch) -> Duration {
+        self.timeout(Timer::Call, to)
+            + time_to_send(batch.entries.iter().map(|entry| entry.change.text_bytes()).sum())
+    }
+
     async fn send(&self, to: NodeId, batch: Batch, relay: Vec<NodeId>) -> Option<Vec<Reach>> {
         let peer = Peer::of(&self.0.parts.view.borrow(), to)?;
         let entries = batch.entries.len() as u64;
-        let region = batch.region.clone();
-        match rpc::call(&*self.0.parts.link, peer, rpc::Push { batch, relay }, CALL_TIMEOUT).await {
+        let (region, timeout) = (batch.region.clone(), self.push_timeout(to, &batch));
+        match rpc::call(&*self.0.parts.link, peer, rpc::Push { batch, relay }, timeout).await {
             Ok(reached) => {
                 self.0.parts.counters.entries_pushed.add(entries);
                 Some(reached)
@@ -156,8 +160,9 @@ impl Replicator {
         let view = Arc::clone(&parts.view.borrow());
         let push_to = |peer: Peer| {
             let (link, push) = (parts.link.clone(), rpc::Push { batch: batch.clone(), relay: Vec::new() });
+            let timeout = self.timeout(Timer::RelayedPush, peer.id);
             async move {
-                let reached = rpc::call(&*link, peer, push, RELAY_TIMEOUT).await.ok()?;
+                let reached = rpc::call(&*link, peer, push, timeout).await.ok()?;
                 // Only the node's report about itself counts.
                 reached.into_iter().find(|reach| reach.node == peer.id)
             }

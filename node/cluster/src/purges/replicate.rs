@@ -30,6 +30,7 @@ use starling_link::Caller;
 use starling_proto::{
     NodeId,
     members::{PopMembers, View},
+    pace::Timer,
     purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
     ring::ShieldRings,
     roster::Roster,
@@ -48,8 +49,6 @@ use crate::{gossip::Gossip, region::GroupStatus};
 
 /// The tick interval of [`Replica`].
 const TICK: Duration = Duration::from_millis(250);
-/// The timeout of a push or a pull.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit of messages in one push or anti-entropy round. The next one continues from there.
 pub(super) const ROUNDS_MAX: usize = 64;
 /// The limit of logs accepted from peers.
@@ -112,6 +111,10 @@ enum Outcome {
 }
 
 impl Replicator {
+    pub(super) fn timeout(&self, timer: Timer, peer: NodeId) -> Duration {
+        self.0.parts.link.pace(Some(peer)).of(timer)
+    }
+
     pub(super) fn new(parts: Parts) -> Self {
         let me = parts.view.borrow().me;
         let own = Region::new(parts.store.region());

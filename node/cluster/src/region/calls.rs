@@ -16,6 +16,7 @@ use bytes::Bytes;
 use openraft::{ServerState, raft::VoteRequest};
 use starling_proto::{
     NodeId,
+    group::{Note, Standing, State},
     purge::Version,
     wire::{Call, Lease, Refusal, Reply},
 };
@@ -27,7 +28,7 @@ use super::{
     member::{Member, Running},
     pieces::{Incoming, Piece, SnapshotChunk},
     types::{Append, LogId, end},
-    wire::{Appended, Candidate, Request, Response, State},
+    wire::{Appended, Candidate, Request, Response},
 };
 
 /// A request for the head gets the election timeout, but at least this long.
@@ -96,10 +97,14 @@ impl Member {
         let raft = &running.raft;
         Ok(match request {
             Request::State => Response::State(self.state_here(running)),
-            Request::Standing => Response::Standing(self.standing_here(running)),
+            Request::Standing => Response::Standing(Standing {
+                // This time is shorter than the requester's, since a dead leader's last messages arrive at different times.
+                is_led: running.is_led(self.settings.election / 3),
+                is_stopping: self.fitness.lock().is_stopping,
+            }),
             Request::Distances => Response::Distances(self.offer_distances(running).await),
             Request::Stop if running.leads() && self.note_stopping(from) => Response::Yes,
-            Request::Willing if self.may_succeed(running) => Response::Yes,
+            Request::Willing if self.facts(running).may_succeed() => Response::Yes,
             Request::Stop | Request::Willing => Response::Later,
             Request::Promise(promise) => {
                 self.promise(running, from, promise).await.map(|()| Response::Yes)?
@@ -136,7 +141,9 @@ impl Member {
                 Ok(()) => Response::Yes,
                 Err(_) => Response::Later,
             },
-            Request::Elect(_) if !self.may_succeed(running) => return Err("it cannot lead now".to_owned()),
+            Request::Elect(_) if !self.facts(running).may_succeed() => {
+                return Err("it cannot lead now".to_owned());
+            }
             Request::Elect(_) => self.campaign(running).await.map(|()| Response::Yes)?,
             Request::Release(_, node) => self.mark_released(running, node).map(|()| Response::Yes)?,
             Request::Abandon(group_id) => {
@@ -149,10 +156,10 @@ impl Member {
     fn state_here(&self, running: &Running) -> State {
         State {
             group_id: running.group_id(),
-            forming: *self.forming.lock(),
+            forming: self.decided.borrow().forming,
             applied: self.log.applied(),
             last: end(&running.metrics()),
-            promised: running.promised.load(Relaxed).max(running.group_id_min),
+            promised: running.promised.load(Relaxed),
         }
     }
 
@@ -170,7 +177,7 @@ impl Member {
             }
             None => {}
         }
-        *self.ungrouped_since.lock() = Some(Instant::now());
+        self.note(Note::HeardOfGroup);
         match &*running.held_promise.lock().await {
             Some(promise) if promise.epoch != group_id => {
                 Err(Response::No("it is promised to another".to_owned()))
@@ -222,8 +229,9 @@ impl Member {
             return Err("the node may have lost entries, and votes only after it has caught up".to_owned());
         }
         let has = Version { epoch, index: rpc.last_log_id.map_or(0, |last| last.index + 1) };
+        let is_lost = self.decided.borrow().is_lost;
         match self.known_head() {
-            Some(known) if known > has && !self.is_lost.load(Relaxed) => {
+            Some(known) if known > has && !is_lost => {
                 let last = running.disk.run(|disk| disk.last()).await.map_err(|error| error.to_string())?;
                 if last > rpc.last_log_id {
                     // Raft itself refuses, and tells the candidate to leave the next election to others.

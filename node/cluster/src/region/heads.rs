@@ -1,6 +1,6 @@
 //! Reads the commit index, which the leader confirms with a quorum (Ongaro 2014, section 6.4).
 
-use std::{sync::atomic::Ordering::SeqCst, time::Duration};
+use std::time::Duration;
 
 use openraft::raft::linearizable_read::LinearizerOption;
 use starling_proto::{
@@ -46,7 +46,7 @@ impl Member {
         // An entry known before the quorum's confirmation is either in the leader's log or lost.
         let known = self.known_head();
         let index = running.confirm_lead(limit).await?;
-        if self.is_lost.load(SeqCst) || self.has_lost(known, running).await {
+        if self.has_lost(known, running).await {
             return None;
         }
         Some(version(running.epoch()?, index))

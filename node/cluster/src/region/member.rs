@@ -1,31 +1,31 @@
 //! Runs this node's Raft instance, and restarts it after a disk failure or when another group supersedes it.
 
 use std::{
-    collections::{BTreeSet, HashMap},
     io,
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,
 };
 
-use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver};
+use openraft::{Config, Instant as _, ServerState, SnapshotPolicy, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 use starling_base::{
-    clock::{self, Clock},
+    clock::Clock,
     simulation::{RareBranch, reach},
     tasks::{Tasks, spawn_blocking},
 };
 use starling_proto::{
     Backoff, NodeId, NodeMap,
+    group::{self, Decided, Decider, Fitness, Note, Peers, Promise},
     members::{Member as Node, Status, View},
     purge::Version,
     roster::Roster,
 };
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::{Semaphore, mpsc, watch},
     time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -33,20 +33,15 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     GroupStatus, Log, Settings, Storage, Tuning,
     disk::{Disk, Name, Retained},
-    form::Forming,
-    lead::Leading,
     locks::Locks,
     machine::Machine,
     network::Network,
     pieces::Incoming,
-    stopping::Stopping,
     storage::LogStore,
-    types::{LeaderId, MemberInfo, Metrics, Raft, end, id_and_epoch, version},
-    wire::{Promise, Wire},
+    types::{LeaderId, Metrics, Raft, end, id_and_epoch, version},
+    wire::Wire,
 };
 
-/// The interval of periodic work.
-const TICK: Duration = Duration::from_millis(250);
 /// The longest delay after a disk failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// The backoff resets after this long without a failure.
@@ -67,8 +62,6 @@ pub(super) struct Member {
     pub view: watch::Receiver<Arc<View>>,
     pub log: Arc<dyn Log>,
     pub roster: watch::Receiver<Arc<Roster>>,
-    /// The id of a group that an operator has given up, until a new one has formed.
-    pub abandoned: Mutex<Option<u64>>,
     pub clock: Clock,
     pub status: watch::Sender<GroupStatus>,
     /// The disk, opened and not yet in use.
@@ -76,42 +69,21 @@ pub(super) struct Member {
     pub running: Mutex<Option<Running>>,
     /// The id of a group that superseded this one.
     pub superseded: watch::Sender<u64>,
-    /// The epoch of the group that this node asks others to form.
-    pub forming: Mutex<Option<u64>>,
-    /// Since when this node has had no group and known of none.
-    pub ungrouped_since: Mutex<Option<Instant>>,
-    /// The highest position reported since this node started. Those entries were committed, even if the reporter has
-    /// died or their holders were rolled back.
-    pub known: Mutex<Option<Version>>,
-    /// The members whose positions that includes.
-    pub counted: Mutex<NodeMap<Node>>,
-    /// Allows votes for a candidate that lacks known entries, because no voter has them.
-    pub is_lost: AtomicBool,
-    /// The log still lacks entries that were known at the previous tick.
-    pub is_lacking: AtomicBool,
-    pub is_disk_stalled: AtomicBool,
+    /// What the deciding task is told, and what it has decided.
+    pub notes: mpsc::Sender<Note>,
+    pub unread_notes: tokio::sync::Mutex<mpsc::Receiver<Note>>,
+    pub decided: watch::Sender<Decided>,
+    /// The highest position reported since this node started, and the members whose positions that includes. Those entries were
+    /// committed, even if the reporter has died or their holders were rolled back.
+    pub known: Mutex<(Option<Version>, NodeMap<Node>)>,
+    pub fitness: Mutex<Fitness>,
     /// How long the latest commit of this node as the leader took.
     pub latest_commit: Mutex<Duration>,
-    /// The epoch that this node has begun, and the last entry from before that it knew of.
-    pub begun_epoch: Mutex<Option<(u64, Version)>>,
-    /// A leaving node does not campaign, or it could win back the leadership that it transferred.
-    pub leaving: AtomicU32,
-    /// This node is shutting down.
-    pub is_stopping: AtomicBool,
-    /// The members that this node, as their leader, knows to be shutting down.
-    pub stopping: Mutex<HashMap<NodeId, Stopping>>,
-    pub unreached_by: Mutex<Vec<NodeId>>,
-    /// When this node last gave up the leadership, or its disk stalled.
-    pub unfit_at: Mutex<Option<Instant>>,
     /// A write holds its locks until its outcome is known.
     pub locks: Locks,
     pub proposal_permits: Semaphore,
     /// Proposals on their way to other nodes.
     pub forwards: Semaphore,
-    /// Members that will not come back, as an operator said.
-    pub released: Mutex<BTreeSet<NodeId>>,
-    /// The message that explains why no group has formed yet.
-    pub waiting: Mutex<Option<String>>,
     pub tasks: TaskTracker,
 }
 
@@ -124,7 +96,7 @@ pub(super) struct Running {
     /// Groups that were formed before are not joined.
     pub group_id_min: u64,
     pub is_newcomer: Arc<AtomicBool>,
-    /// The greatest epoch that was promised.
+    /// The greatest epoch that was promised, or `group_id_min`.
     pub promised: Arc<AtomicU64>,
     /// The latest leader whose message has arrived, even if Raft has not handled it yet.
     pub latest_leader: watch::Sender<Option<LeaderId>>,
@@ -132,13 +104,11 @@ pub(super) struct Running {
     pub incoming: Arc<Mutex<Incoming>>,
     /// Cancelled when this log diverges from that of a rolled-back leader.
     pub overwritten: CancellationToken,
-    /// Cancelled when the group has gone on without this node, and has no place for it.
-    pub dismissed: CancellationToken,
     /// Cancelled when Raft ends, so that no call keeps the disk open.
     pub ended: CancellationToken,
 }
 
-enum Ended {
+pub(super) enum Ended {
     Stopped,
     Failed(String),
     Hung,
@@ -184,13 +154,40 @@ impl Running {
         })
     }
 
+    pub fn note_leader(&self, leader: LeaderId) {
+        self.latest_leader
+            .send_if_modified(|latest| std::mem::replace(latest, Some(leader).max(*latest)) < Some(leader));
+    }
+
+    /// The leader of a later term than these metrics show. Raft renews them only after it has worked off its queue, so on a slow
+    /// disk a deposed leader would go on taking proposals, and let them time out.
+    pub fn later_leader(&self, metrics: &Metrics) -> Option<LeaderId> {
+        self.latest_leader.borrow().filter(|leader| leader.term > metrics.current_term)
+    }
+
+    /// Whether this node has heard a leader within this time, or a majority as the leader.
+    pub fn is_led(&self, within: Duration) -> bool {
+        let leads = self.leads();
+        self.with_metrics(|metrics| {
+            let heard = if leads { metrics.last_quorum_acked } else { metrics.last_leader_contact };
+            heard.is_some_and(|heard| heard.elapsed() < within)
+                || (leads && metrics.membership_config.membership().voter_ids().eq([metrics.id]))
+        })
+    }
+
     /// The end of the log on disk. Raft's metrics can lag by thousands of queued entries. Returns `None` if Raft has
     /// stopped or the disk is unreadable.
-    async fn end(&self) -> Option<Version> {
-        let id_and_epoch =
-            self.raft.with_raft_state(|state| id_and_epoch(state.membership_state.effective().membership()));
-        let (_, epoch) = id_and_epoch.await.ok()??;
+    pub async fn end(&self) -> Option<Version> {
+        let group = async || {
+            let group = self
+                .raft
+                .with_raft_state(|state| id_and_epoch(state.membership_state.effective().membership()));
+            group.await.ok()?
+        };
+        // The first question waits for the queued entries. The second sees an epoch that has begun meanwhile.
+        group().await?;
         let last = self.disk.run(|disk| disk.last()).await.ok()?;
+        let (_, epoch) = group().await?;
         Some(Version { epoch, index: last.map_or(0, |last| last.index + 1) })
     }
 }
@@ -200,17 +197,14 @@ impl Member {
         self.running.lock().clone()
     }
 
-    /// The region's nodes that are eligible for the group, with their states.
-    pub fn region(&self) -> Vec<(NodeId, Arc<Node>)> {
-        let members = &self.view.borrow().members;
-        let may = members.of_region(self.settings.region.as_str()).filter(|(_, node)| node.is_durable());
-        let mut all = Vec::from_iter(may.filter_map(|(id, _)| Some((*id, Arc::clone(members.shared(id)?)))));
-        all.sort_unstable_by_key(|(id, _)| *id);
-        all
+    pub fn peers(&self) -> Peers {
+        let (view, roster) = (Arc::clone(&self.view.borrow()), Arc::clone(&self.roster.borrow()));
+        Peers { me: self.settings.me, region: self.settings.region.clone(), view, roster }
     }
 
-    pub fn is_durable(&self) -> bool {
-        self.view.borrow().members.get(&self.settings.me).is_none_or(Node::is_durable)
+    /// The time since this node's start.
+    pub fn now(&self) -> Duration {
+        Duration::from_millis(self.clock.up_ms())
     }
 
     /// A node that the view lacks counts as dead.
@@ -218,30 +212,21 @@ impl Member {
         self.view.borrow().members.get(node).map_or(Status::Dead, |member| member.status)
     }
 
-    /// The live ones among them, including this node.
-    pub fn live(&self) -> Vec<(NodeId, Arc<Node>)> {
-        let mut region = self.region();
-        region.retain(|(id, node)| *id == self.settings.me || node.status == Status::Alive);
-        region
-    }
-
-    /// A node's membership record for this group and epoch.
-    pub fn member_info(node: &Node, (group_id, epoch): (u64, u64)) -> MemberInfo {
-        let claim = &node.profile.ticket.claim;
-        MemberInfo {
-            name: claim.name.clone(),
-            pop: claim.pop.clone(),
-            weight: node.profile.weight,
-            group_id,
-            epoch,
-        }
+    /// The other node that leads. Raft would name the last one for as long as no other reaches this node.
+    pub fn heard_leader(&self) -> Option<NodeId> {
+        let running = self.running()?;
+        let (later, last) =
+            running.with_metrics(|metrics| (running.later_leader(metrics), metrics.current_leader));
+        let leader =
+            later.map(|later| later.node_id).or(last.filter(|_| running.is_led(self.settings.election)));
+        leader.filter(|leader| *leader != self.settings.me && self.status_of(leader) != Status::Left)
     }
 
     /// The highest position that any node is known to have applied.
     pub fn known_head(&self) -> Option<Version> {
-        let mut known = self.known.lock();
+        let (known, counted) = &mut *self.known.lock();
         let members = NodeMap::clone(&self.view.borrow().members);
-        let changed = members.changed_since(&std::mem::replace(&mut self.counted.lock(), members.clone()));
+        let changed = members.changed_since(&std::mem::replace(counted, members.clone()));
         let advertised =
             changed.iter().filter_map(|id| members.get(id)?.versions.get(&self.settings.region)).max();
         *known = (*known).max(advertised).max(self.log.applied());
@@ -257,30 +242,46 @@ impl Member {
         }
     }
 
-    /// Whether the log lacks known entries of its own or a later epoch. Lagging metrics cause false positives under
-    /// load: see [`Self::has_lost`].
-    pub fn lacks(&self, known: Option<Version>, metrics: &Metrics) -> bool {
-        known.is_some_and(|known| end(metrics).is_some_and(|end| end < known))
+    /// Whether the log lacks entries that were `known` before this call, or no voter has some. An unreadable log lacks them.
+    pub async fn has_lost(&self, known: Option<Version>, running: &Running) -> bool {
+        let seems_short = running.with_metrics(|metrics| end(metrics).is_some_and(|end| Some(end) < known));
+        let is_lost = self.decided.borrow().is_lost;
+        is_lost || (seems_short && running.end().await < known)
     }
 
-    /// Whether the log on disk lacks entries known before this call. An unreadable log counts as lacking them.
-    pub async fn has_lost(&self, known: Option<Version>, running: &Running) -> bool {
-        running.with_metrics(|metrics| self.lacks(known, metrics)) && running.end().await < known
+    pub fn decider_settings(&self) -> group::Settings {
+        let Settings { expect, has_peers, voters_max, election, .. } = self.settings;
+        let Tuning {
+            stable, alone_after, founding_after, new_epoch_after, replace_after, lost_after, ..
+        } = self.tuning;
+        group::Settings {
+            expect,
+            has_peers,
+            voters_max,
+            election,
+            stable,
+            alone_after,
+            founding_after,
+            new_epoch_after,
+            replace_after,
+            lost_after,
+        }
     }
 
     pub async fn run(self: &Arc<Self>, stop: CancellationToken) {
         self.tasks.start_until(&stop, Arc::clone(self).listen());
         self.tasks.keep_until("check of reach", &stop, Arc::clone(self).check_reach());
+        let mut decider = Decider::new(self.decider_settings());
         let mut backoff = Backoff::new(self.tuning.retry, RETRY_MAX);
         loop {
             let since = Instant::now();
             let disk = self.opened.lock().take();
-            let ended = match self.start(disk).await {
+            let ended = match self.start(disk, &mut decider).await {
                 Ok(running) => {
                     let closed = running.disk.closed();
                     let (raft, calls) = (running.raft.clone(), running.ended.clone());
                     *self.running.lock() = Some(running.clone());
-                    let ended = self.supervise(running, &stop).await;
+                    let ended = self.supervise(running, &mut decider, &stop).await;
                     *self.running.lock() = None;
                     calls.cancel();
                     if matches!(ended, Ended::Hung) {
@@ -333,16 +334,6 @@ impl Member {
         let _ = timeout(END_MAX, self.tasks.wait()).await;
     }
 
-    /// Sets or clears the reason why no group has formed.
-    pub fn wait_because(&self, why: Option<String>) {
-        *self.waiting.lock() = why.clone();
-        self.status.send_if_modified(|status| {
-            let is_new = status.problem != why;
-            status.problem = why;
-            is_new
-        });
-    }
-
     fn fail(&self, why: String) {
         tracing::error!(region = %self.settings.region, %why, "the Raft log failed on this node and will be reopened");
         self.status.send_modify(|status| {
@@ -352,7 +343,7 @@ impl Member {
         });
     }
 
-    async fn start(&self, disk: Option<Arc<Disk>>) -> io::Result<Running> {
+    async fn start(&self, disk: Option<Arc<Disk>>, decider: &mut Decider) -> io::Result<Running> {
         let disk = match disk {
             Some(disk) => disk,
             None => open(&self.settings, &self.storage).await?,
@@ -374,7 +365,8 @@ impl Member {
             opening.await.map_err(io::Error::other)??
         };
         machine.refill().await?;
-        self.is_lost.store(self.is_rolled_back_alone(&machine, &disk).await?, Relaxed);
+        let is_rolled_back_alone = self.is_rolled_back_alone(&machine, &disk).await?;
+        self.apply(decider, Note::Started { is_rolled_back_alone });
         let ended = CancellationToken::new();
         let network = Network {
             wire: Arc::clone(&self.wire),
@@ -393,11 +385,10 @@ impl Member {
             held_promise: Arc::new(tokio::sync::Mutex::new(held_promise)),
             group_id_min,
             is_newcomer: Arc::new(AtomicBool::new(is_newcomer)),
-            promised: Arc::new(AtomicU64::new(promised)),
+            promised: Arc::new(AtomicU64::new(promised.max(group_id_min))),
             latest_leader: watch::Sender::default(),
             incoming: Arc::default(),
             overwritten: CancellationToken::new(),
-            dismissed: CancellationToken::new(),
             ended,
         })
     }
@@ -429,7 +420,7 @@ impl Member {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
             max_in_snapshot_log_to_keep: keep,
             purge_batch_size: 64.min(keep.max(1)),
-            // The periodic work allows each campaign.
+            // The decider allows each campaign.
             enable_elect: false,
             enable_pre_vote: Some(true),
             // A former leader must win a later term in the usual way, since its disk may be an old copy.
@@ -439,11 +430,17 @@ impl Member {
         }
     }
 
-    async fn supervise(self: &Arc<Self>, running: Running, stop: &CancellationToken) -> Ended {
+    async fn supervise(
+        self: &Arc<Self>,
+        running: Running,
+        decider: &mut Decider,
+        stop: &CancellationToken,
+    ) -> Ended {
         let mut metrics = running.raft.metrics();
         let mut superseded = self.superseded.subscribe();
         let mut latest_leader = running.latest_leader.subscribe();
-        let work = self.work(running.clone());
+        let (mut decided, mut notes) = (self.decided.subscribe(), self.unread_notes.lock().await);
+        let work = self.decide(decider, &mut notes, &running);
         let hung = self.until_hung(&running.disk);
         let nearest = self.seek_nearest_leader(&running);
         tokio::pin!(work, hung, nearest);
@@ -464,39 +461,10 @@ impl Member {
                 _ = superseded.changed() => {}
                 _ = latest_leader.changed() => {}
                 () = running.overwritten.cancelled() => return Ended::Overwritten,
-                () = running.dismissed.cancelled() => return Ended::Dismissed,
                 () = &mut hung => return Ended::Hung,
-                () = &mut work => {}
+                _ = decided.changed() => {}
+                ended = &mut work => return ended,
                 () = &mut nearest => {}
-            }
-        }
-    }
-
-    /// Runs the periodic work for ever.
-    async fn work(self: &Arc<Self>, running: Running) {
-        let (mut forming, mut leading) = (Forming::default(), Leading::default());
-        let mut known = None;
-        let mut tick = clock::ticks(TICK);
-        loop {
-            tick.tick().await;
-            let metrics = running.metrics();
-            if id_and_epoch(metrics.membership_config.membership()).is_none() {
-                self.form(&running, &mut forming).await;
-                continue;
-            }
-            forming = Forming::default();
-            *self.forming.lock() = None;
-            *self.ungrouped_since.lock() = None;
-            self.abandoned.lock().take_if(|abandoned| running.group_id() > Some(*abandoned));
-            if running.leads() {
-                self.lead(&running, &mut leading).await;
-            } else {
-                self.follow(&running, &metrics, &mut leading).await;
-            }
-            let is_lacking = self.has_lost(known, &running).await;
-            known = self.known_head();
-            if self.is_lacking.swap(is_lacking, Relaxed) != is_lacking {
-                self.publish(&running, &running.metrics());
             }
         }
     }
@@ -515,11 +483,12 @@ impl Member {
             ServerState::Follower => "follower",
             ServerState::Learner | ServerState::Shutdown => "learner",
         };
-        let problem = self
-            .is_lacking
-            .load(Relaxed)
-            .then(|| "this node's Raft log lacks entries that are known to be committed".to_owned())
-            .or_else(|| self.waiting.lock().clone().filter(|_| id_and_epoch.is_none()));
+        let problem = match &*self.decided.borrow() {
+            Decided { is_lacking: true, .. } => {
+                Some("this node's Raft log lacks entries that are known to be committed".to_owned())
+            }
+            Decided { waiting, .. } => waiting.clone().filter(|_| id_and_epoch.is_none()),
+        };
         let status = GroupStatus {
             role,
             leader: later_leader.map(|leader| leader.node_id).or(metrics.current_leader),

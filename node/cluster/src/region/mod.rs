@@ -6,9 +6,9 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | [`member`], [`stall`] | runs Raft, and restarts it after a failure or a hung disk |
-//! | [`form`], [`lead`] | bootstrap; periodic work of leaders and followers |
+//! | [`decide`], [`form`] | the task that owns the decisions of [`starling_proto::group`]; the promises of founders |
 //! | [`propose`], [`locks`], [`heads`], [`calls`] | proposals, and which take turns; the read index; calls from members |
-//! | [`elections`], [`transfer`], [`stopping`] | who may campaign and lead; the hand-over of the leadership, and of votes |
+//! | [`reach`], [`transfer`], [`stopping`] | whether peers can call this node; the hand-over of the leadership, and of votes |
 //! | [`release`], [`recover`] | removal of members; a new group from survivors |
 //! | [`types`], [`runtime`], [`tuning`] | openraft's types, its tasks; limits |
 //! | [`database`], [`rocks`] | what the group needs of a disk; RocksDB |
@@ -18,11 +18,10 @@
 mod calls;
 mod codec;
 mod database;
+mod decide;
 mod disk;
-mod elections;
 mod form;
 mod heads;
-mod lead;
 mod locks;
 mod machine;
 mod member;
@@ -31,6 +30,7 @@ mod network;
 mod pieces;
 mod pipeline;
 mod propose;
+mod reach;
 mod recover;
 mod release;
 mod rocks;
@@ -61,14 +61,15 @@ use starling_proto::{
     roster::Roster,
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub use starling_proto::group::LEARNERS_MAX;
 
 pub(crate) use self::propose::CANDIDATES_MAX;
 pub(crate) use self::wire::Linked;
 pub use self::{
     database::{Database, Family, LoadError, Storage, Visit, Write},
-    lead::LEARNERS_MAX,
     rocks::RocksFiles,
     settings::Settings,
     tuning::{NEW_CLUSTER_FILE, Tuning},
@@ -83,6 +84,9 @@ pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node that stops waits this long for others to take its vote.
 pub const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// So many notes wait for the deciding task at most.
+const NOTES_MAX: usize = 1_024;
 
 /// The group's interface to this node's logs. Errors are messages for the operator.
 pub trait Log: Send + Sync + 'static {
@@ -165,6 +169,7 @@ impl Group {
         let disk = member::open(&settings, &storage)
             .await
             .map_err(|error| OpenError::Storage { path: settings.dir.clone(), detail: error.to_string() })?;
+        let (notes, unread_notes) = mpsc::channel(NOTES_MAX);
         Ok(Self(Arc::new(Member {
             tuning,
             storage,
@@ -172,31 +177,20 @@ impl Group {
             view,
             log,
             roster,
-            abandoned: Mutex::default(),
             clock: Clock::start(),
             status: watch::Sender::new(GroupStatus { role: "none", ..GroupStatus::default() }),
             opened: Mutex::new(Some(disk)),
             running: Mutex::default(),
             superseded: watch::Sender::new(0),
-            forming: Mutex::default(),
-            ungrouped_since: Mutex::default(),
+            notes,
+            unread_notes: unread_notes.into(),
+            decided: watch::Sender::default(),
             known: Mutex::default(),
-            counted: Mutex::default(),
-            is_lost: false.into(),
-            is_lacking: false.into(),
-            is_disk_stalled: false.into(),
+            fitness: Mutex::default(),
             latest_commit: Mutex::default(),
-            begun_epoch: Mutex::default(),
-            leaving: 0.into(),
-            is_stopping: false.into(),
-            stopping: Mutex::default(),
-            unreached_by: Mutex::default(),
-            unfit_at: Mutex::default(),
             locks: locks::Locks::default(),
             proposal_permits: Semaphore::new(PROPOSALS_MAX),
             forwards: Semaphore::new(FORWARDS_MAX),
-            released: Mutex::default(),
-            waiting: Mutex::default(),
             tasks: TaskTracker::new(),
             settings,
         })))
@@ -278,7 +272,7 @@ impl Group {
 
     /// The peers that this node can call, but that cannot call it. It is empty if one of those asked can.
     pub fn unreached_by(&self) -> Vec<NodeId> {
-        self.0.unreached_by.lock().clone()
+        self.0.fitness.lock().unreached_by.clone()
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
@@ -292,7 +286,7 @@ impl Group {
 
     /// The last entry that was known when this node began the log's present epoch, if it did.
     pub(crate) fn entry_before_epoch(&self) -> Option<Version> {
-        let (epoch, before) = (*self.0.begun_epoch.lock())?;
+        let (epoch, before) = self.0.decided.borrow().begun_epoch?;
         (self.0.log.applied()?.epoch == epoch).then_some(before)
     }
 

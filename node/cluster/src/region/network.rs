@@ -16,7 +16,7 @@ use openraft::{
         VoteRequest, VoteResponse,
     },
 };
-use starling_proto::NodeId;
+use starling_proto::{NodeId, pace::time_to_send};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -34,8 +34,6 @@ use super::{
 /// The pauses before a voter or a learner is called again after a failure.
 const VOTER_PAUSE: starling_proto::Backoff = starling_proto::Backoff::from_millis(200, 200);
 const LEARNER_PAUSE: starling_proto::Backoff = starling_proto::Backoff::from_millis(200, 1_000);
-/// The slowest path on which every message arrives in time.
-const BYTES_PER_MS_MIN: u64 = 32;
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(20);
 const CHUNK_BYTES: usize = 512 << 10;
 
@@ -247,10 +245,6 @@ impl RaftNetworkV2<Types> for PeerClient {
         let pause = if self.is_learner() { LEARNER_PAUSE } else { VOTER_PAUSE };
         Some(Backoff::new((0..).map(move |failures| pause.after(failures))))
     }
-}
-
-fn time_to_send(bytes: usize) -> Duration {
-    Duration::from_millis(bytes as u64 / BYTES_PER_MS_MIN)
 }
 
 fn refusal(response: Response) -> Failed {

@@ -5,10 +5,7 @@
 //!
 //! An entry carries the later of the proposer's and the leader's time, so that a slow clock cannot expire a purge early.
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use starling_base::tasks::Tasks;
@@ -113,7 +110,8 @@ impl Member {
     }
 
     fn has_only_caches(&self) -> bool {
-        !self.is_durable() && self.voters().is_empty() && self.region().is_empty()
+        let peers = self.peers();
+        !peers.is_durable() && self.voters().is_empty() && peers.durable().is_empty()
     }
 
     pub fn may_have_quorum(&self) -> bool {
@@ -121,7 +119,9 @@ impl Member {
         let works = |voter: &NodeId| {
             self.status_of(voter).is_in_ring() && !(has_failed && *voter == self.settings.me)
         };
-        !self.has_only_caches() && (self.voters().is_empty() || self.most_voters(works))
+        let voters = self.voters();
+        !self.has_only_caches()
+            && (voters.is_empty() || 2 * voters.iter().copied().filter(works).count() > voters.len())
     }
 
     /// Names the voters without which there is no quorum, and the remedy.
@@ -208,7 +208,7 @@ impl Member {
     /// Picks another eligible node of the region by the key, and prefers voters.
     pub(super) fn another(&self, attempts: usize, key: u128) -> Option<NodeId> {
         let voters = self.voters();
-        let mut others: Vec<NodeId> = self.live().iter().map(|(id, _)| *id).collect();
+        let mut others = self.peers().live();
         others.retain(|id| *id != self.settings.me);
         // The link reaches a suspect voter through a third node.
         let suspects = voters.iter().copied().filter(|voter| self.status_of(voter) == Status::Suspect);
@@ -236,7 +236,7 @@ impl Member {
         let known = self.known_head();
         let term = running.with_metrics(|metrics| metrics.current_term);
         let epoch = running.epoch();
-        if self.is_lost.load(Relaxed) || self.has_lost(known, running).await {
+        if self.has_lost(known, running).await {
             return not(match known.map(|known| known.epoch) > epoch {
                 true => {
                     "the region's log has a later epoch than this group, and its next epoch has not begun"

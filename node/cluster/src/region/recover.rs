@@ -1,48 +1,24 @@
-//! Decides when a group is lost for good, forms a new one at an operator's command, and checks whether the group can spare
-//! this node.
+//! Forms a new group at an operator's command, and checks whether the group can spare this node.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use starling_base::channels::seen;
-use starling_proto::NodeId;
+use starling_proto::group::Note;
 use tokio::time::timeout;
 
 use super::{
     GroupStatus,
     member::Member,
-    wire::{Request, Response, ask},
+    wire::{Request, Response},
 };
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Member {
-    /// Whether an operator, or the roster's time limit, has removed the node.
-    pub(super) fn is_removed(&self, node: &NodeId) -> bool {
-        let roster = self.roster.borrow();
-        roster.removed.contains(node) || roster.revoked.contains(node)
-    }
-
-    /// Whether the node was removed, or another has taken its name. The view lists every other node of the roster.
-    pub(super) fn is_gone(&self, node: &NodeId) -> bool {
-        let was_expected = self.is_removed(node) || self.roster.borrow().nodes.contains_key(node);
-        was_expected && !self.view.borrow().members.contains_key(node)
-    }
-
-    /// Whether the last group cannot return, because each of its voters is gone or among `founders`, which have no group.
-    pub(super) fn is_group_lost(&self, founders: &[NodeId]) -> bool {
-        let (catalog, region) = (self.log.catalog(), &self.settings.region);
-        let mut voters =
-            catalog.shields().filter(|(of, ..)| *of == region).flat_map(|(.., shields)| &shields.0);
-        let is_abandoned = self.abandoned.lock().is_some();
-        is_abandoned
-            || (self.log.applied() >= self.known_head()
-                && voters.all(|voter| founders.contains(&voter.node) || self.is_gone(&voter.node)))
-    }
-
     pub(super) fn abandon(&self, group_id: u64) {
         tracing::warn!(region = %self.settings.region, group_id, "an operator gives up the region's group");
-        *self.abandoned.lock() = Some(group_id);
+        self.note(Note::Abandoned(group_id));
         self.observe_group(group_id + 1);
     }
 
@@ -50,15 +26,17 @@ impl Member {
         if self.head(ASK_TIMEOUT, true).await.is_some() {
             return Err("its group has a quorum, so there is nothing to recover".to_owned());
         }
-        let live: Vec<NodeId> = self.live().iter().map(|(id, _)| *id).collect();
-        let states = self.states(&live).await.ok_or("one of its live nodes does not answer")?;
+        let others = Vec::from_iter(self.peers().live().into_iter().filter(|id| *id != self.settings.me));
+        let states: Option<Vec<_>> =
+            join_all(others.iter().map(|id| self.state(*id))).await.into_iter().collect();
+        let states = states.ok_or("one of its live nodes does not answer")?;
         let own = self.running().and_then(|running| running.group_id());
         let group_id = states.iter().filter_map(|state| state.group_id).chain(own).max().unwrap_or_default();
         let request = &Request::Abandon(group_id);
-        let others = live.iter().filter(|id| **id != self.settings.me);
-        let asked = others.map(|id| async move { (id, ask(&*self.wire, *id, request, ASK_TIMEOUT).await) });
-        for (id, response) in join_all(asked).await {
-            if !matches!(response, Ok(Response::Yes)) {
+        for (id, response) in
+            others.iter().zip(join_all(others.iter().map(|id| self.ask(*id, request))).await)
+        {
+            if !matches!(response, Some(Response::Yes)) {
                 let name = self.view.borrow().name_of(id);
                 return Err(format!("{name} does not answer, or runs an earlier release"));
             }
@@ -76,7 +54,7 @@ impl Member {
     /// The group needs this node until all other voters have the whole log.
     pub(super) async fn need(&self) -> Option<String> {
         let (me, region) = (self.settings.me, &self.settings.region);
-        if !self.is_durable() && !self.voters().contains(&me) {
+        if !self.peers().is_durable() && !self.voters().contains(&me) {
             return None;
         }
         let Some(head) = self.head(ASK_TIMEOUT, true).await else {
@@ -93,7 +71,7 @@ impl Member {
         if is_changing || voters.len() == 2 {
             return Some(format!("the voters of region {region} are changing"));
         }
-        if voters == [me] && self.region().len() > 1 {
+        if voters == [me] && self.peers().durable().len() > 1 {
             return Some(format!(
                 "it is the only voter of region {region}; a drain makes a live node take over"
             ));

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use starling_base::channels::seen;
-use starling_proto::{NodeId, members::Status};
+use starling_proto::{NodeId, group::Note, members::Status};
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -65,7 +65,7 @@ impl Member {
             _ if !running.leads() => Err("this node does not lead the group".to_owned()),
             Some(Status::Alive | Status::Suspect) => Err("the node is there".to_owned()),
             _ => {
-                self.released.lock().insert(node);
+                self.note(Note::Released(node));
                 Ok(())
             }
         }

@@ -1,6 +1,6 @@
 //! Notices that the group's disk is slow or hangs. A slow leader steps down, and a member whose disk hangs counts as failed.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::time::Duration;
 
 use starling_base::{
     clock,
@@ -17,7 +17,8 @@ const HUNG_CHECKS: u32 = 10;
 impl Member {
     /// Whether the disk of the group or that of the store has stopped answering.
     pub fn is_stalled(&self) -> bool {
-        self.is_disk_stalled.load(Relaxed) || self.log.is_stalled()
+        let is_stalled = self.fitness.lock().is_stalled;
+        is_stalled || self.log.is_stalled()
     }
 
     /// Returns when the disk hangs. An only voter goes on waiting, since nobody could take over.
@@ -29,7 +30,10 @@ impl Member {
             let is_stuck =
                 before.is_some() && before == busy_since && !has_bug(InjectedBug::HungDisksAreAwaited);
             checks = if is_stuck { checks + 1 } else { 0 };
-            self.is_disk_stalled.store(checks >= STALLED_CHECKS, Relaxed);
+            self.fitness.lock().is_stalled = checks >= STALLED_CHECKS;
+            if self.is_stalled() {
+                self.note_unfit();
+            }
         }
     }
 }

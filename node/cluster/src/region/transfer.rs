@@ -3,7 +3,7 @@
 //! Raft refuses proposals during a transfer, so that the successor has the whole log. A transfer cannot be taken back,
 //! and one that fails costs an election. So the leader first asks whether the successor is willing.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use starling_base::{
@@ -43,12 +43,13 @@ impl Drop for StayOnDrop<'_> {
 
 impl Member {
     pub fn is_leaving(&self) -> bool {
-        self.leaving.load(Relaxed) > 0
+        self.fitness.lock().hand_overs > 0
     }
 
     /// Takes back one [`Self::hand_over`]; another may be under way.
     pub fn stay(&self) {
-        self.leaving.fetch_sub(1, Relaxed);
+        let hand_overs = &mut self.fitness.lock().hand_overs;
+        *hand_overs = hand_overs.saturating_sub(1);
     }
 
     pub async fn step_down(&self) {
@@ -58,7 +59,7 @@ impl Member {
     }
 
     pub async fn hand_over(&self, limit: Duration) {
-        self.leaving.fetch_add(1, Relaxed);
+        self.fitness.lock().hand_overs += 1;
         self.note_unfit();
         let Some(running) = self.running() else { return };
         running.raft.runtime_config().elect(false);
@@ -74,7 +75,7 @@ impl Member {
     }
 
     pub fn note_unfit(&self) {
-        *self.unfit_at.lock() = Some(Instant::now());
+        self.fitness.lock().unfit_at = Some(self.now());
     }
 
     /// Passes the leadership to one of these nodes that is willing, and waits until another node leads.
@@ -111,14 +112,18 @@ impl Member {
     /// Runs for ever. A leader moves the leadership if two comparisons in a row find the same nearer voter.
     pub async fn seek_nearest_leader(&self, running: &Running) {
         let (mut pause, mut found) = (COMPARE_EVERY, None);
-        // The voters among which this node was the best, and when.
-        let mut best_of: Option<(Vec<NodeId>, Instant)> = None;
+        // The voters among which this node was the best, its longest round trip to them, and when.
+        let mut best_of: Option<(Vec<NodeId>, Duration, Instant)> = None;
         loop {
             sleep(pause.advance()).await;
             let (before, voters) = (found.take(), self.voters());
             let leads = running.leads() && !has_bug(InjectedBug::FarLeadersStay);
-            best_of.take_if(|(compared, at)| !leads || *compared != voters || at.elapsed() >= COMPARE_AGAIN);
-            if !leads || best_of.is_some() || !self.may_gain(&voters) {
+            let farthest = self.farthest_of(&voters).filter(|_| leads).unwrap_or_default();
+            best_of.take_if(|(compared, known, at)| {
+                let has_moved = farthest > *known * 3 / 2 + NEGLIGIBLE_ROUND_TRIP;
+                !leads || has_moved || *compared != voters || at.elapsed() >= COMPARE_AGAIN
+            });
+            if best_of.is_some() || farthest < NEGLIGIBLE_ROUND_TRIP {
                 pause.reset();
                 continue;
             }
@@ -126,7 +131,7 @@ impl Member {
             found = nearer_leader(self.settings.me, &voters, &measured);
             let Some(nearer) = found else {
                 let is_complete = measured.values().all(|distances| distances.len() + 1 == voters.len());
-                best_of = is_complete.then(|| (voters, Instant::now()));
+                best_of = is_complete.then(|| (voters, farthest, Instant::now()));
                 continue;
             };
             pause.reset();
@@ -134,7 +139,7 @@ impl Member {
                 reach(RareBranch::NearerLeader);
                 let (region, to) = (&self.settings.region, self.view.borrow().name_of(&nearer));
                 tracing::info!(%region, %to, "the leadership moves to the voter that is nearest to the others");
-                self.leaving.fetch_add(1, Relaxed);
+                self.fitness.lock().hand_overs += 1;
                 let _stay = StayOnDrop(self);
                 let _ = timeout(2 * self.settings.election, self.transfer(running, found.take().into_iter()))
                     .await;
@@ -142,14 +147,15 @@ impl Member {
         }
     }
 
-    /// Whether all voters are there, and one is far.
-    fn may_gain(&self, voters: &[NodeId]) -> bool {
+    /// The longest round trip to a voter. It is `None` unless there are three at least, and all are alive.
+    fn farthest_of(&self, voters: &[NodeId]) -> Option<Duration> {
         let view = self.view.borrow();
-        let others = || voters.iter().filter(|voter| **voter != view.me).map(|voter| view.members.get(voter));
-        let is_far = |us: u32| Duration::from_micros(us.into()) >= NEGLIGIBLE_ROUND_TRIP;
-        voters.len() >= 3
-            && others().all(|voter| voter.is_some_and(|voter| voter.status == Status::Alive))
-            && others().flatten().any(|voter| voter.rtt_us.is_none_or(is_far))
+        let round_trip_us = |voter| {
+            let voter = view.members.get(voter).filter(|voter| voter.status == Status::Alive)?;
+            Some(voter.rtt_us.unwrap_or_default())
+        };
+        let all: Vec<u32> = voters.iter().map(round_trip_us).collect::<Option<_>>()?;
+        all.into_iter().max().filter(|_| voters.len() >= 3).map(|us| Duration::from_micros(us.into()))
     }
 
     /// It is `None` if a voter does not answer, or has an earlier release, which would not vote for the successor at once.
@@ -168,11 +174,12 @@ impl Member {
 
     /// Answers [`Request::Distances`]. It is empty if this node does not want the leadership.
     pub async fn offer_distances(&self, running: &Running) -> Distances {
-        let me = self.settings.me;
-        let is_rested = self.unfit_at.lock().is_none_or(|at| at.elapsed() >= REST);
+        let (me, facts, is_lacking) =
+            (self.settings.me, self.facts(running), self.decided.borrow().is_lacking);
+        let is_rested = facts.fitness.unfit_at.is_none_or(|at| facts.since(at) >= REST);
         let is_usable =
             self.view.borrow().members.get(&me).is_some_and(|me| me.is_durable() && !me.passed_over);
-        if is_rested && is_usable && self.may_succeed(running) && !self.is_lacking.load(Relaxed) {
+        if is_rested && is_usable && facts.may_succeed() && !is_lacking {
             running.ended.run_until_cancelled(self.measure_distances()).await.unwrap_or_default()
         } else {
             Distances::new()

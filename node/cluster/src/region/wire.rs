@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use starling_link::{AskErrorKind, Caller, Peer};
 use starling_proto::{
     NodeId,
-    group::Distances,
+    group::{Distances, Promise, Standing, State},
     members::View,
-    purge::Version,
+    pace::Pace,
     wire::{Call, Reply},
 };
 use tokio::sync::watch;
@@ -137,40 +137,6 @@ impl From<AppendResult<Types>> for Appended {
     }
 }
 
-/// The response to [`Request::Standing`].
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Standing {
-    /// It hears a leader, or leads a majority.
-    pub is_led: bool,
-    pub is_stopping: bool,
-}
-
-/// The response to [`Request::State`].
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct State {
-    /// The id of the node's group.
-    pub group_id: Option<u64>,
-    /// The epoch of the group that it asks others to form.
-    pub forming: Option<u64>,
-    /// How far the region's log is applied there.
-    pub applied: Option<Version>,
-    /// The end of its Raft log.
-    pub last: Option<Version>,
-    /// The node joins a new group only if its id is higher than this.
-    pub promised: u64,
-}
-
-/// A node's commitment to join one group and no other.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Promise {
-    /// The initiator.
-    pub by: NodeId,
-    /// The group's id.
-    pub epoch: u64,
-    /// The prospective members, in order.
-    pub set: Vec<NodeId>,
-}
-
 /// Why there is no answer.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{why}")]
@@ -184,13 +150,8 @@ pub(crate) struct Lost {
 pub(crate) trait Wire: Send + Sync + 'static {
     fn call(&self, to: NodeId, call: Call, timeout: Duration) -> BoxFuture<'static, Result<Reply, Lost>>;
 
-    /// Whether this node is short of CPU.
-    fn is_starved(&self) -> bool {
-        false
-    }
-
-    fn is_starved_in_large_mesh(&self) -> bool {
-        false
+    fn pace(&self, _peer: Option<NodeId>) -> Pace {
+        Pace::default()
     }
 }
 
@@ -220,12 +181,8 @@ impl Wire for Linked {
         })
     }
 
-    fn is_starved(&self) -> bool {
-        self.link.is_starved()
-    }
-
-    fn is_starved_in_large_mesh(&self) -> bool {
-        self.link.is_starved_in_large_mesh()
+    fn pace(&self, peer: Option<NodeId>) -> Pace {
+        self.link.pace(peer)
     }
 }
 

@@ -12,9 +12,11 @@ use starling_base::{
 use starling_proto::{
     NodeId,
     members::View,
+    pace::Timer,
     purge::{Region, Version, kinds::LAGGING},
     roster::Lagging,
 };
+use tokio::time::sleep;
 
 use super::{Parts, RosterManager, TICK, problems::NODE_LAGGING};
 
@@ -42,6 +44,7 @@ impl RosterManager {
         let mut awaited = Awaited::new();
         let mut unwritten_ticks = 0;
         loop {
+            sleep(replication.link.pace(None).of(Timer::LagCheck).saturating_sub(TICK)).await;
             next_tick(TICK).await;
             unwritten_ticks = if replication.logs().has_unwritten() { unwritten_ticks + 1 } else { 0 };
             let mut changes = self.judge_others(&mut awaited, ticks_max);
@@ -93,16 +96,13 @@ impl RosterManager {
         let head =
             replication.replicator.applied(region).filter(|_| self.leads() && replication.leases.has(region));
         let (Some(head), Some(me)) = (head, view.members.get(&view.me)) else { return Vec::new() };
-        let is_starved = replication.link.is_starved();
         for (node, member) in view.reachable() {
             let incarnation = member.profile.incarnation;
             let goal = before.get(node).copied().filter(|goal| goal.incarnation == incarnation);
             let goal = goal.unwrap_or(Goal { at: head, incarnation, ticks: 0 });
             if replication.replicator.reached(node, region) < Some(goal.at) {
                 let is_heard = me.heard_ms.saturating_sub(view.members.heard_ms(member)) < HEARD_MS;
-                // A starved leader is itself the cause, and each record would be a further entry to push.
-                awaited
-                    .insert(*node, Goal { ticks: goal.ticks + u64::from(is_heard && !is_starved), ..goal });
+                awaited.insert(*node, Goal { ticks: goal.ticks + u64::from(is_heard), ..goal });
             }
         }
 

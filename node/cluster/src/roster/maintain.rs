@@ -6,6 +6,7 @@ use starling_base::records::CommitError;
 use starling_proto::{
     Backoff, NodeId,
     members::{Status, View},
+    pace::Timer,
     purge::{Mode, Purge, Selector},
     roster::{Expected, NODE, RETIRED, RULES_LEVEL, Roster},
 };
@@ -17,12 +18,6 @@ use super::{Parts, RosterManager, TICK, has_live_node};
 const FIRST_TICK: Duration = Duration::from_millis(100);
 /// The longest pause after failed changes. All nodes of a new mesh enrol at once.
 const RETRY_MAX: Duration = Duration::from_secs(8);
-/// A node of a large mesh waits so long for all its leases before it enrols. If all nodes have just started, the leaders
-/// are busy with handshakes until then.
-const AWAIT_LEASES_MAX: Duration = Duration::from_secs(45);
-/// Nobody waits for a node's own record in the roster, and all nodes of a large new mesh write theirs at once. If they turned
-/// from a busy leader to other regions, each would cost several handshakes and entries.
-const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A dead pure cache leaves the roster this long after its leases have expired.
 const CACHE_ABSENT_MAX: Duration = Duration::from_secs(30);
 
@@ -32,7 +27,6 @@ impl RosterManager {
         // The roster with which the previous round began, which the view has followed since.
         let mut settled = (self.roster(), Instant::now());
         let mut retry = Backoff::new(TICK, RETRY_MAX);
-        let started = Instant::now();
         loop {
             let is_enrolled = self.roster().nodes.contains_key(&self.view().me);
             sleep(if is_enrolled { TICK } else { FIRST_TICK }).await;
@@ -41,7 +35,7 @@ impl RosterManager {
             if !replication.trust.is_caught_up() || !has_region {
                 continue;
             }
-            let mut changed = self.enrol(started).await.and(self.purge_merged_buckets().await);
+            let mut changed = self.enrol().await.and(self.purge_merged_buckets().await);
             if settled.1.elapsed() >= TICK {
                 let earlier = std::mem::replace(&mut settled, (self.roster(), Instant::now())).0;
                 changed = changed.and(self.update_others(&earlier).await);
@@ -57,13 +51,9 @@ impl RosterManager {
     }
 
     /// Writes this node's record if it is missing or outdated. A durable node also reopens its retired region.
-    async fn enrol(&self, started: Instant) -> Result<(), CommitError> {
+    async fn enrol(&self) -> Result<(), CommitError> {
         let Parts { replication, purges, records, services, settings, .. } = &self.0.parts;
         let (view, roster) = (self.view(), self.roster());
-        if !view.is_small() && replication.leases.remaining_ms() == 0 && started.elapsed() < AWAIT_LEASES_MAX
-        {
-            return Ok(());
-        }
         let Some(me) = view.members.get(&view.me).filter(|me| me.status == Status::Alive) else {
             return Ok(());
         };
@@ -83,8 +73,8 @@ impl RosterManager {
             records.set(RETIRED, settings.region.as_str(), None, None).await?;
         }
         if roster.nodes.get(&view.me) != Some(&own) {
-            let patient = records.with_commit(purges.committer_within(ENROL_TIMEOUT));
-            let records = if view.is_small() { records } else { &patient };
+            let records = records
+                .with_commit(purges.committer_within(replication.link.pace(None).of(Timer::Enrolment)));
             records.set(NODE, &view.me.to_string(), Some(own.to_string()), None).await?;
         }
         Ok(())

@@ -6,12 +6,13 @@ use futures_util::FutureExt;
 use starling_api::regions::Order;
 use starling_base::simulation::{InjectedBug, RareBranch, has_bug, reach};
 use starling_proto::{
+    pace::Timer,
     purge::{Change, EntryId, Region, kinds::ORDER},
     wire::Proposal,
 };
 use tokio::time::sleep;
 
-use super::{CommandError, Parts, RegionState, RosterManager, TICK};
+use super::{CommandError, Parts, RegionState, RosterManager};
 use crate::purges::order::{CHOSEN, SLOW};
 
 /// A commit that takes longer at its own leader is slow.
@@ -64,21 +65,15 @@ impl RosterManager {
         let (group, region) = (&replication.group, settings.region.as_str());
         while !has_bug(InjectedBug::SlowRegionsKeepOrdering) {
             let was_slow = replication.is_slow(region);
-            sleep(if was_slow { RETRY_EVERY } else { TICK }).await;
+            sleep(if was_slow { RETRY_EVERY } else { replication.link.pace(None).of(Timer::SpeedCheck) })
+                .await;
             let may_have_turned = match was_slow {
                 true => !group.is_stalled(),
                 false => {
                     (group.is_stalled() || group.take_latest_commit() > COMMIT_MAX) && self.can_give_way()
                 }
             };
-            // Each trial is an entry for all nodes, and pushing it would starve this one further.
-            let is_too_costly = replication.link.is_starved_in_large_mesh();
-            if may_have_turned
-                && !is_too_costly
-                && self.leads()
-                && self.trials_show(!was_slow).await
-                && self.leads()
-            {
+            if may_have_turned && self.leads() && self.trials_show(!was_slow).await && self.leads() {
                 reach(RareBranch::SlowRegion);
                 tracing::warn!(region, is_slow = !was_slow, "the speed of the region's commits has changed");
                 // After a failure, the next round tries again.

@@ -8,6 +8,7 @@ use starling_link::{Peer, rpc};
 use starling_proto::{
     NodeId,
     members::{Load, Status, View},
+    pace::Timer,
     purge::{Shield, kinds::SHIELDS},
     ring::{ShieldDemand, added_shields, record_of_shields},
 };
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep};
 use super::{Parts, RosterManager};
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RosterManager {
     /// The names of the learners that shield this node's region.
@@ -64,9 +64,8 @@ impl RosterManager {
         if node == view.me {
             return Some(member.load);
         }
-        rpc::call(&*self.0.parts.replication.link, Peer::of(view, node)?, rpc::Load {}, CALL_TIMEOUT)
-            .await
-            .ok()
+        let link = &*self.0.parts.replication.link;
+        rpc::call(link, Peer::of(view, node)?, rpc::Load {}, link.pace(Some(node)).of(Timer::Call)).await.ok()
     }
 }
 

@@ -16,6 +16,7 @@ use starling_link::{AskError, AskErrorKind, Peer, early_detour};
 use starling_proto::{
     NodeId,
     members::{Status, View},
+    pace::Timer,
     wire::{Call, Refusal, Reply},
 };
 use tokio::{
@@ -24,10 +25,7 @@ use tokio::{
 };
 
 use super::Notices;
-use crate::purges::CALL_TIMEOUT;
 
-/// A direct call is late after this time and the round trip of its path.
-const LATE_AFTER: Duration = Duration::from_millis(250);
 /// A node that is only busy is worth the wait, or all URLs would be logged.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A relay waits for such nodes itself.
@@ -107,14 +105,13 @@ impl Notices {
 
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.attempt(&view, peer, path, call.clone()));
-        let round_trip = Duration::from_micros(view.members[&node].rtt_us.unwrap_or_default().into());
-        let mut outcome = timeout(LATE_AFTER + round_trip, attempts.next()).await.unwrap_or(None);
+        let pace = self.0.link.pace(Some(node));
+        let mut outcome = timeout(pace.of(Timer::LateNotice), attempts.next()).await.unwrap_or(None);
 
-        // At a starved node every call is late, and a second one would starve it further.
-        let may_detour = path == Path::Direct && !self.0.link.is_starved() && !is_direct_only;
-        if may_detour
+        if path == Path::Direct
+            && !is_direct_only
             && matches!(outcome, None | Some(Err(Unanswered::Unreached)))
-            && let Some((third, detour)) = early_detour(&view, node, &call, CALL_TIMEOUT)
+            && let Some((third, detour)) = early_detour(&view, node, &call, pace.of(Timer::Call))
         {
             reach(RareBranch::NoticeTookDetour);
             attempts.push(self.attempt(&view, third, Path::Detour, detour));
@@ -142,11 +139,12 @@ impl Notices {
 
     async fn attempt(&self, view: &View, peer: Peer, path: Path, call: Call) -> Result<Reply, Unanswered> {
         let permits = self.0.permits.of(view, peer.id, path);
-        let Ok(_permit) = timeout(CALL_TIMEOUT, permits.acquire()).await else {
+        let call_timeout = self.0.link.pace(Some(peer.id)).of(Timer::Call);
+        let Ok(_permit) = timeout(call_timeout, permits.acquire()).await else {
             return Err(Unanswered::Unreached);
         };
         let within = match (path, &call) {
-            (Path::Detour, _) => CALL_TIMEOUT,
+            (Path::Detour, _) => call_timeout,
             (Path::Direct, Call::NoticeToPop { .. }) => RELAY_TIMEOUT,
             (Path::Direct, _) => NODE_TIMEOUT,
         };

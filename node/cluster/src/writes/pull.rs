@@ -15,13 +15,14 @@ use starling_link::Peer;
 use starling_proto::{
     NodeId,
     members::RELAYS_PER_POP,
+    pace::Timer,
     wire::{Call, Notice, NoticeId, NoticeReport, Reply},
 };
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Notices;
-use crate::purges::{CALL_TIMEOUT, LOOK_EVERY, PULL_EVERY};
+use crate::purges::LOOK_EVERY;
 
 /// A pull waits this long at the peer for a notice.
 const PULL_WAIT: Duration = Duration::from_secs(1);
@@ -34,9 +35,7 @@ impl Notices {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) {
-        let (this, link) = (self.clone(), Arc::clone(&self.0.link));
-        // A starved node misses calls although it can be called, and pulls would starve it further.
-        let unreached_by = move || if link.is_starved() { Vec::new() } else { unreached_by() };
+        let this = self.clone();
         let _runtime = self.0.runtime.enter();
         tasks.keep_until("pulls of notices", stop, async move {
             loop {
@@ -70,7 +69,7 @@ impl Notices {
             let after = latest.filter(|(from, _)| *from == peer).map(|(_, id)| id);
             let Some(notices) = self.pull(peer, after).await else {
                 turn += 1;
-                sleep(PULL_EVERY).await;
+                sleep(self.0.link.pace(None).of(Timer::Pull)).await;
                 continue;
             };
             if let Some(last) = notices.last() {
@@ -82,7 +81,8 @@ impl Notices {
 
     async fn pull(&self, from: NodeId, after: Option<NoticeId>) -> Option<Vec<Arc<Notice>>> {
         let peer = Peer::of(&self.view(), from)?;
-        match self.0.link.call(peer, Call::NoticesAfter(after), PULL_WAIT + CALL_TIMEOUT).await {
+        let within = PULL_WAIT + self.0.link.pace(Some(from)).of(Timer::Call);
+        match self.0.link.call(peer, Call::NoticesAfter(after), within).await {
             Ok(Reply::Notices(notices)) => Some(notices),
             other => {
                 tracing::debug!(?other, node = %from, "a pull of notices failed");

@@ -69,11 +69,19 @@ async fn a_peer_may_mix_control_calls_and_fetches_on_one_connection() {
 }
 
 #[tokio::test]
-async fn a_call_with_a_very_short_deadline_does_not_discredit_its_peer() {
-    let (mut client, server) = (Node::start().await, Node::start().await);
-    for (within, is_reported) in [(settings().ack_timeout / 100, false), (settings().ack_timeout / 4, true)] {
-        let error = client.link.call(server.peer(Carrier::Tcp), wire::Call::Head, within).await.unwrap_err();
-        assert_eq!(error.kind, AskErrorKind::Silent);
-        assert_eq!(client.events.reports.try_recv().is_ok(), is_reported);
+async fn a_peer_is_judged_by_its_own_time_and_not_by_the_deadline_of_the_caller() {
+    let (mut client, mut server) = (Node::start().await, Node::start().await);
+    for is_answered in [true, false] {
+        let call = client.link.call(server.peer(Carrier::Tcp), wire::Call::Head, Duration::from_millis(1));
+        assert_eq!(call.await.unwrap_err().kind, AskErrorKind::Silent);
+        assert!(client.events.reports.try_recv().is_err(), "the peer still has time");
+
+        let IncomingCall { reply, .. } = soon(server.events.calls.recv()).await.expect("a call");
+        let _unanswered = match is_answered {
+            true => reply.send(wire::Reply::Head(None)).map(|()| None).expect("the call goes on"),
+            false => Some(reply),
+        };
+        let report = soon(client.events.reports.recv()).await.expect("a report");
+        assert_eq!(report.outcome.err(), (!is_answered).then_some(AskErrorKind::Silent));
     }
 }

@@ -153,7 +153,7 @@ async fn a_durable_node_that_is_no_shield_gets_spares_only_by_its_fetches() {
     pair.edge.link.set_shields(Vec::new());
     let link = &pair.edge.link.0;
     let spares = || {
-        let view = link.view.get().expect("it follows one").borrow().clone();
+        let view = link.policy.view.get().expect("it follows one").borrow().clone();
         Vec::from_iter(link.targets(&view).iter().map(|target| target.spares))
     };
     assert!(spares().is_empty());

@@ -62,7 +62,7 @@ async fn a_peer_that_answers_too_late_gets_no_new_connection_for_that() {
             assert_eq!(failed.map_err(|error| error.kind), Err(AskErrorKind::Silent));
             let IncomingCall { reply, .. } = soon(server.events.calls.recv()).await.expect("a call");
             reply.send(wire::Reply::Head(None)).expect("it waits");
-            eventually(|| client.link.0.late_calls.is_empty()).await;
+            eventually(|| client.link.0.policy.late_calls.is_empty()).await;
         }
         assert_eq!(client.entry_of(&server).counters.connects.get(), 1, "{carrier:?}");
     }

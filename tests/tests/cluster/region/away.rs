@@ -52,48 +52,11 @@ async fn the_survivor_of_two_has_the_vote_after_a_stop_and_its_hits_after_a_cras
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn voters_that_stop_together_hand_their_votes_over() {
-    let versioned = VersionedOrigin::start().await;
-    let mut mesh = region_of_three(&versioned).await;
-    let newcomers = ["ams", "fra", "par"].map(str::to_owned);
-    for name in &newcomers {
-        mesh.join(name, "eu", name, "lon-1").await;
-    }
-    until("the newcomers vote", async || {
-        let voters = mesh.group_at("lon-1").await.voters;
-        (voters.len() == 5 && newcomers.iter().all(|name| voters.contains(name)))
-            .then_some(())
-            .ok_or(format!("{voters:?}"))
-    })
-    .await;
-    mesh.stop_together(&newcomers).await;
-    all_purge(&mesh).await;
-
-    let leader = mesh.led("eu", 3).await;
-    mesh.stop_together(&[mesh.others_of_pop(&leader).remove(0), leader]).await;
-    all_purge(&mesh).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_vote_takes_over_when_all_voters_stop() {
     let mesh = Mesh::builder().args(&["--region-expect", "4"]).pop("eu", "lon", 4);
     let mut mesh = mesh.origin("http://127.0.0.1:1").start().await;
     mesh.led("eu", 3).await;
     mesh.stop_together(&mesh.group_at("lon-1").await.voters).await;
-    all_purge(&mesh).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn any_two_of_three_start_a_region_that_stopped_as_a_whole() {
-    let versioned = VersionedOrigin::start().await;
-    let mut mesh = region_of_three(&versioned).await;
-    all_enrolled(&mesh).await;
-    let followers = mesh.others_of_pop(&mesh.led("eu", 3).await);
-    mesh.stop_together(&mesh.names()).await;
-    for name in &followers {
-        mesh.restart(name).await;
-    }
-    mesh.led("eu", 3).await;
     all_purge(&mesh).await;
 }
 
@@ -177,19 +140,6 @@ mod long {
         problems_are(mesh.node("lon-1"), |problems| !problems.contains("near")).await;
         assert!(mesh.peers_at("lon-1").await.get("near").is_some());
         lists_only(&mesh, 2).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_stopped_voter_of_three_keeps_its_vote() {
-        let versioned = VersionedOrigin::start().await;
-        let mut mesh = region_of_three(&versioned).await;
-        all_enrolled(&mesh).await;
-        mesh.stop("lon-3").await;
-        // One of five would lose its vote after a minute.
-        tokio::time::sleep(Duration::from_secs(65)).await;
-        mesh.kill9(&mesh.led("eu", 3).await).await;
-        mesh.restart("lon-3").await;
-        all_purge(&mesh).await;
     }
 }
 

@@ -10,18 +10,13 @@ use super::{super::probes::DialReason, Task};
 
 /// The live nodes together greet each absent one about this often in a second.
 const GREETERS: usize = 8;
-/// The limit of one node's greetings in a second. A large mesh has enough nodes for one each.
+/// The limit of one node's greetings in a second. It falls to one as more nodes share the work.
 const GREETINGS_MAX: usize = 8;
 
 impl Task {
     /// Call it once a second.
     pub(super) fn greet_absent(&mut self) {
-        // The silence of others is then most likely its own.
-        if self.is_starved() && !self.is_alone() {
-            return;
-        }
         let view = self.view.borrow().clone();
-        let greetings_max = if view.is_small() { GREETINGS_MAX } else { 1 };
         let live_count = view.members.count(Status::Alive) + view.members.count(Status::Suspect);
         let drawn = view.members.absent().filter(|_| rand::random_range(0..live_count.max(1)) < GREETERS);
         let mut drawn = Vec::from_iter(drawn.map(|(node, member)| (*node, member.profile.addresses.mesh)));
@@ -34,6 +29,7 @@ impl Task {
         drawn.sort_unstable();
         let (earlier, later): (Vec<_>, Vec<_>) =
             drawn.into_iter().partition(|(node, _)| *node <= self.last_absent);
+        let greetings_max = (GREETERS * GREETINGS_MAX / live_count.max(1)).clamp(1, GREETINGS_MAX);
         for (node, address) in later.into_iter().chain(earlier).take(greetings_max) {
             self.last_absent = node;
             self.probes.greet(DialReason::Absent, address);

@@ -1,6 +1,9 @@
 //! Periodic work: heartbeats, summaries and housekeeping.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use starling_proto::{
     UnixMs,
@@ -46,8 +49,11 @@ impl Task {
         let members::Settings { heartbeat_ms, summary_ms, .. } = self.settings.members;
         // Twice in a heartbeat, so that silence is noticed in time.
         if is_due(&mut self.beats.members_ms, heartbeat_ms / 2, now) {
-            if self.is_starved() {
-                self.feed(Input::Starved { for_ms: heartbeat_ms / 2 });
+            // The silence of others may be this node's own, as far as its pace has slowed.
+            let tick = Duration::from_millis(heartbeat_ms / 2);
+            let for_ms = (self.pace().stretched(tick) - tick).min(tick).as_millis() as u64;
+            if for_ms > 0 {
+                self.feed(Input::Starved { for_ms });
             }
             self.feed(Input::Tick);
         }

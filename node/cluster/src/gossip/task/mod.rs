@@ -17,6 +17,7 @@ use starling_base::{
 use starling_proto::{
     NodeId, UnixMs,
     members::{self, Input, Members, Notice, Output, Profile, RosterEntry, Status, View},
+    pace::Pace,
     roster::Roster,
     wire,
 };
@@ -295,15 +296,15 @@ impl Task {
             wanted.extend(&self.bridges.wanted);
             self.peers.want(&wanted, now);
             // A large mesh changes too often, and leaves this to the chores.
-            if self.view.borrow().is_small() {
+            if !self.view.borrow().is_large() {
                 self.renew_greeting(now);
             }
         }
         self.greet_and_dial(now);
     }
 
-    fn is_starved(&self) -> bool {
-        self.requests.link.get().is_some_and(|link| link.is_starved())
+    fn pace(&self) -> Pace {
+        self.requests.link.get().map_or_default(|link| link.pace(None))
     }
 
     fn renew_greeting(&mut self, now: UnixMs) {

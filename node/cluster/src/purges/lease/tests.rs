@@ -257,9 +257,9 @@ async fn the_log_of_a_standalone_node_needs_no_lease_and_that_of_an_absent_regio
 #[tokio::test(start_paused = true)]
 async fn without_a_fence_only_the_delegate_hurries() {
     let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 1)]);
-    assert_eq!(world.fence.pause(), Duration::from_millis(FENCE_MS) / RENEWALS);
+    assert_eq!(world.fence.pause(Pace::default()), Duration::from_millis(FENCE_MS) / RENEWALS);
     world.view.send_replace(view(&[]));
-    assert_eq!(world.fence.pause(), SEEK_EVERY);
+    assert_eq!(world.fence.pause(Pace::default()), Pace::default().of(Timer::LeaseRetry));
 }
 
 /// A node cannot know another region's head, so such a lease would be unsound.
@@ -302,7 +302,7 @@ async fn renewals_keep_the_fence_until_a_partition_and_restore_it_afterwards() {
         sleep(Duration::from_millis(FENCE_MS)).await;
         assert!(!world.is_fenced());
         *world.script.own.lock() = Some(at(1));
-        sleep(SEEK_EVERY + Duration::from_millis(101)).await;
+        sleep(Pace::default().of(Timer::LeaseRetry) + Duration::from_millis(101)).await;
         assert!(world.is_fenced());
         stop.cancel();
     };

@@ -16,7 +16,7 @@ use super::{
         disk::Disk,
         machine::Machine,
         types::{LeaderId, LogId, MemberInfo, Members, Membership, SnapshotMeta},
-        wire::{Promise, Request, Response},
+        wire::{Request, Response},
     },
     world::{Logs, Memory, World, eventually, id, region},
 };
@@ -78,7 +78,7 @@ async fn a_group_is_formed_later_than_all_that_was_ever_promised() {
     world.start(1).await;
     world.start(2).await;
     let ask = |epoch| {
-        let promise = Promise { by: id(1), epoch, set: vec![id(1), id(2)] };
+        let promise = starling_proto::group::Promise { by: id(1), epoch, set: vec![id(1), id(2)] };
         Call::Group(Bytes::from(codec::encode(&Request::Promise(promise)).expect("encoded")))
     };
     let two = world.group(2);

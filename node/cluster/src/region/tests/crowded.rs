@@ -1,7 +1,5 @@
 //! Tests that a region with many nodes spares its leader.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use starling_proto::{
     purge::{Change, Hlc, Record},
     roster::NODE,
@@ -9,7 +7,7 @@ use starling_proto::{
 };
 
 use super::world::{World, eventually, id};
-use crate::region::lead::FEW_LEARNERS;
+use crate::region::LEARNERS_MAX;
 
 /// The messages that one node has sent to another.
 fn sent(world: &World, from: u8, to: u8) -> usize {
@@ -24,36 +22,33 @@ async fn sent_during_thirty_heartbeats(world: &World, leader: u8, from: u8, to: 
     sent(world, from, to)
 }
 
-/// Ten nodes that have all promised to join the group, and its leader.
-async fn ten_nodes(are_starved: bool, learners: usize) -> (World, u8) {
-    let mut world = World::new(Some(10));
-    world.net.are_starved.store(are_starved, Relaxed);
-    for number in 1..=10 {
+/// So many nodes that have all promised to join the group, and its leader.
+async fn crowd(nodes: u8) -> (World, u8) {
+    let mut world = World::new(Some(nodes.into()));
+    for number in 1..=nodes {
         world.start(number).await;
     }
+    let learners = LEARNERS_MAX.min(usize::from(nodes) - 5);
     let status = world.until(1, |status| status.leader.is_some() && status.learners.len() == learners).await;
     (world, status.leader.expect("it is known").as_bytes()[0])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_starved_leader_takes_few_learners_and_the_node_outside_rarely_asks() {
-    let (world, leader) = ten_nodes(true, FEW_LEARNERS).await;
+async fn a_node_outside_a_full_group_rarely_asks() {
+    let (world, leader) = crowd(22).await;
     let status = world.status(leader);
     let is_outside =
         |number: &u8| !status.voters.iter().chain(&status.learners).any(|member| *member == id(*number));
-    let outside = (1..=10).find(is_outside).expect("one is left");
+    let outside = (1..=22).find(is_outside).expect("one is left");
 
     let asked = sent_during_thirty_heartbeats(&world, leader, outside, 1).await;
     assert!(asked <= 5, "it has asked the initiator {asked} times");
     assert_eq!(world.status(outside).role, "none");
-
-    world.net.are_starved.store(false, Relaxed);
-    world.until(outside, |status| status.role == "learner").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_one_of_many_learners_gets_fewer_messages_and_catches_up_later() {
-    let (world, leader) = ten_nodes(false, FEW_LEARNERS + 1).await;
+    let (world, leader) = crowd(10).await;
     let slow = world.status(leader).learners[0];
     world.net.late.lock().insert(slow);
     let written = world.propose(leader, 1).await.expect("committed").id.version;
@@ -67,7 +62,7 @@ async fn a_slow_one_of_many_learners_gets_fewer_messages_and_catches_up_later() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_entry_adds_all_learners() {
-    let (world, leader) = ten_nodes(false, FEW_LEARNERS + 1).await;
+    let (world, leader) = crowd(10).await;
     let written = world.propose(leader, 1).await.expect("committed").id.version;
     let changes = (1..written.index).filter_map(|index| world.logs[&leader].change(index));
     let memberships = changes.filter(|change| matches!(change, Change::Shields(_)));

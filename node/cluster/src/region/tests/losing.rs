@@ -96,7 +96,7 @@ async fn a_voter_that_learnt_of_an_entry_with_a_full_disk_elects_no_candidate_th
     eventually(|| two.iter().all(|log| log.reached() == told).then_some(())).await;
     world.advertise(&[leader, away], told);
     let listener = world.group(full);
-    eventually(|| (*listener.0.known.lock() == Some(told)).then_some(())).await;
+    eventually(|| (listener.0.known.lock().0 == Some(told)).then_some(())).await;
 
     world.kill(away).await;
     world.kill(leader).await;

@@ -4,10 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::Duration,
 };
 
@@ -167,7 +164,6 @@ pub struct Net {
     pub late: Mutex<HashSet<NodeId>>,
     /// The number of group messages, by sender and receiver.
     pub sent: Mutex<HashMap<(NodeId, NodeId), usize>>,
-    pub are_starved: AtomicBool,
 }
 
 impl Net {
@@ -224,10 +220,6 @@ impl Wire for End {
                 false => reply.map_err(|_| lost(true)),
             }
         })
-    }
-
-    fn is_starved(&self) -> bool {
-        self.net.are_starved.load(Relaxed)
     }
 }
 
