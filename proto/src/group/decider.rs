@@ -289,3 +289,6 @@ impl Decider {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

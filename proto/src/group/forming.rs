@@ -24,8 +24,10 @@ const ASK_AGAIN: Backoff = Backoff::from_millis(2_000, 30_000);
 
 #[derive(Default)]
 pub(super) struct Forming {
-    /// The live nodes, and when that set last changed.
-    seen: (Vec<NodeId>, Duration),
+    /// The live nodes, and the size of a large mesh. A greeting names only a part of that, so the region may be among the rest.
+    seen: (Vec<NodeId>, Option<usize>),
+    /// When either last changed, or nodes were last awaited.
+    settles_since: Duration,
     /// The promise about which its initiator was last asked, by its epoch.
     asked_about: u64,
     /// How often the initiator has said that this group exists, and when it is asked again.
@@ -50,14 +52,16 @@ impl Forming {
             return self.check_promise(promise, input, facts);
         }
         let (me, live) = (facts.peers.me, facts.peers.live());
-        if self.seen.0 != live {
-            self.seen = (live.clone(), facts.now);
+        decided.waiting =
+            decided.abandoned.is_none().then(|| unseen(&facts.peers, settings, live.len())).flatten();
+        let view = &facts.peers.view;
+        let seen = (live.clone(), (settings.expect.is_none() && view.is_large()).then(|| view.members.len()));
+        if self.seen != seen || decided.waiting.is_some() {
+            (self.seen, self.settles_since) = (seen, facts.now);
             // Answers from before may be those of other nodes.
             matches!(input, Input::Tick).then_some(())?;
         }
-        decided.waiting =
-            decided.abandoned.is_none().then(|| unseen(&facts.peers, settings, live.len())).flatten();
-        let is_settled = facts.since(self.seen.1) >= settle_time(settings, live.len());
+        let is_settled = facts.since(self.settles_since) >= settle_time(settings, live.len());
         (decided.waiting.is_none() && is_settled && live.first() == Some(&me)).then_some(())?;
 
         let has_group = |answers: &Answers| states(answers).flatten().any(|state| state.group_id.is_some());

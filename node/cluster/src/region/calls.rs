@@ -80,6 +80,8 @@ impl Member {
     }
 
     async fn handle(self: &Arc<Self>, running: &Running, from: NodeId, request: Request) -> Response {
+        let may_join = request.group_id().is_some() || matches!(request, Request::Promise(_));
+        let _turn = if may_join { running.turn_to_join().await } else { None };
         if let Some(group_id) = request.group_id()
             && let Err(response) = self.admit(running, group_id).await
         {
@@ -288,12 +290,12 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// Whether these entries show that the leader lacks some that are committed here. An entry of a later term follows all
-/// entries committed in earlier terms (Ongaro 2014, section 3.6.3), unless disks were rolled back. Raft assumes that
+/// Whether these entries show that the leader lacks some that are committed here. An entry of a later leader follows all
+/// entries committed under earlier ones (Ongaro 2014, section 3.6.3), unless disks were rolled back. Raft assumes that
 /// committed entries match and would mix the logs, so this node must discard its own.
 async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
     let stands_in_place_of =
-        |last: LogId| ids.iter().any(|id| id.leader_id.term > last.leader_id.term && id.index <= last.index);
+        |last: LogId| ids.iter().any(|id| id.leader_id > last.leader_id && id.index <= last.index);
     let (applied, end) = running.with_metrics(|metrics| (metrics.last_applied, metrics.last_log_index));
     // The commit index lies between the two. Query Raft only if its exact value matters.
     let (Some(applied), Some(end)) = (applied, end) else { return false };

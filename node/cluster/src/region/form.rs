@@ -9,12 +9,15 @@ use std::{
 
 use futures_util::future::join_all;
 use starling_proto::{NodeId, group::Promise};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::MutexGuard,
+    time::{Instant, timeout},
+};
 
 use super::{
     disk::{Disk, Name, Writes},
     member::{Member, Running},
-    types::MemberInfo,
+    types::{MemberInfo, id_and_epoch},
     wire::{Request, Response},
 };
 
@@ -24,11 +27,12 @@ const FRESH: Duration = Duration::from_secs(10);
 impl Member {
     /// After a failure, the next tick takes this node's own promise back.
     pub async fn found(&self, running: &Running, promise: Promise, voters: BTreeSet<NodeId>) {
+        let Some(turn) = running.turn_to_join().await else { return };
         let (began, epoch, mut held) = (Instant::now(), promise.epoch, running.held_promise.lock().await);
         if held.is_some() || running.keep(&mut held, Some(promise.clone())).await.is_err() {
             return;
         }
-        drop(held);
+        drop((held, turn));
         let request = Request::Promise(promise.clone());
         let responses = join_all(promise.set[1..].iter().map(|node| self.ask(*node, &request))).await;
         let members = self.member_infos(&voters, epoch, epoch);
@@ -78,6 +82,20 @@ impl Member {
 }
 
 impl Running {
+    /// While this node has no group, whatever could give it one takes turns. The metrics show a group only some time after its
+    /// first entry, and the entries of two groups must not meet in one log.
+    pub async fn turn_to_join(&self) -> Option<MutexGuard<'_, ()>> {
+        self.group_id().is_none().then_some(())?;
+        let turn = self.joining.lock().await;
+        let has_group =
+            self.raft.with_raft_state(|state| id_and_epoch(state.membership_state.effective().membership()));
+        if matches!(has_group.await, Ok(Some(_))) {
+            self.until(|metrics| id_and_epoch(metrics.membership_config.membership()).is_some()).await;
+            return None;
+        }
+        Some(turn)
+    }
+
     /// Drops the promise for this group, unless a later one has replaced it. After a failure, the next tick tries again.
     pub async fn take_back(&self, epoch: u64) {
         let mut held = self.held_promise.lock().await;

@@ -93,6 +93,8 @@ pub(super) struct Running {
     pub raft: Raft,
     pub disk: Arc<Disk>,
     pub held_promise: Arc<tokio::sync::Mutex<Option<Promise>>>,
+    /// See [`Self::turn_to_join`].
+    pub joining: Arc<tokio::sync::Mutex<()>>,
     /// Groups that were formed before are not joined.
     pub group_id_min: u64,
     pub is_newcomer: Arc<AtomicBool>,
@@ -383,6 +385,7 @@ impl Member {
             raft,
             disk,
             held_promise: Arc::new(tokio::sync::Mutex::new(held_promise)),
+            joining: Arc::default(),
             group_id_min,
             is_newcomer: Arc::new(AtomicBool::new(is_newcomer)),
             promised: Arc::new(AtomicU64::new(promised.max(group_id_min))),
