@@ -139,7 +139,7 @@ impl Edge {
             node: node(Weak::clone(pipeline)),
             current: ArcSwap::default(),
             demand: Default::default(),
-            released_demand: Default::default(),
+            demand_observer: Default::default(),
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
             is_leaving: AtomicBool::new(false),
         });
@@ -251,7 +251,9 @@ impl Edge {
     pub fn replace_services(&self, services: Services) {
         self.0.node.services.store(Arc::new(services));
         self.0.demand.forget_examples();
-        self.0.released_demand.forget_examples();
+        if let Some(observer) = self.0.demand_observer.get() {
+            observer.forget_examples();
+        }
     }
 
     /// Answers ACME's HTTP-01 challenges from now on. Only the first call counts.

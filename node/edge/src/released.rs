@@ -1,10 +1,6 @@
 //! Released types that have a successor, and released methods. The node does not use them.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{any::Any, collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -160,7 +156,9 @@ impl Edge {
 
     /// How often this node's clients request which objects.
     pub fn demand(&self) -> &Demand<Wanted> {
-        self.0.released_demand.0.get_or_init(Demand::default)
+        let observer: &dyn Any =
+            &**self.0.demand_observer.get_or_init(|| Box::new(Demand::<Wanted>::default()));
+        observer.downcast_ref().expect("only this method sets it")
     }
 
     /// The request behind another node's [`Wanted::for_peers`].
@@ -169,20 +167,13 @@ impl Edge {
     }
 }
 
-/// Counts requests for [`Edge::demand`], once a program may call that.
-#[derive(Default)]
-pub(crate) struct ReleasedDemand(OnceLock<Demand<Wanted>>);
-
-impl ReleasedDemand {
-    #[inline]
-    pub fn observe(&self, key: &Key, example: impl FnOnce() -> Option<wanted::Wanted>) {
-        if let Some(demand) = self.0.get() {
-            demand.observe(key, || Some(Arc::new(example()?).into()));
-        }
+impl crate::pipeline::DemandObserver for Demand<Wanted> {
+    fn observe(&self, key: &Key, example: &dyn Fn() -> Option<wanted::Wanted>) {
+        Self::observe(self, key, || Some(Arc::new(example()?).into()));
     }
 
-    pub fn forget_examples(&self) {
-        self.0.get().into_iter().for_each(Demand::forget_examples);
+    fn forget_examples(&self) {
+        Self::forget_examples(self);
     }
 }
 

@@ -18,6 +18,11 @@ fn the_files_of_cache_edge_and_admin_form_no_cycle() {
         let modules = Modules::of(name);
         assert!(modules.0.len() > 20, "{name} has lost its files");
         assert_eq!(modules.in_cycles(), [""; 0], "these files of {name} import themselves through others");
+        let uses_released =
+            |code: &String| paths_in(code).iter().any(|path| path[..2] == ["crate", "released"]);
+        let users =
+            Vec::from_iter(modules.0.iter().filter(|(_, code)| uses_released(code)).map(|(path, _)| path));
+        assert!(users.is_empty(), "{users:?} of {name} import the adapters for released programs");
     }
 }
 

@@ -315,7 +315,9 @@ impl Received {
         if matches!(action, Action::Cache) {
             let example = || Wanted::of(service, &self.request, key, &self.decision);
             site.pipeline.demand.observe(&key.key, example);
-            site.pipeline.released_demand.observe(&key.key, example);
+            if let Some(observer) = site.pipeline.demand_observer.get() {
+                observer.observe(&key.key, &example);
+            }
         }
         if !self.has_shortcuts(routed) || self.held.is_some() {
             return None;
