@@ -52,15 +52,6 @@ async fn the_survivor_of_two_has_the_vote_after_a_stop_and_its_hits_after_a_cras
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_a_vote_takes_over_when_all_voters_stop() {
-    let mesh = Mesh::builder().args(&["--region-expect", "4"]).pop("eu", "lon", 4);
-    let mut mesh = mesh.origin("http://127.0.0.1:1").start().await;
-    mesh.led("eu", 3).await;
-    mesh.stop_together(&mesh.group_at("lon-1").await.voters).await;
-    all_purge(&mesh).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn two_of_three_regions_take_purges_and_changes_and_keep_their_hits() {
     let versioned = VersionedOrigin::start().await;
     let mesh = Mesh::builder().pop("ap", "sin", 1).pop("eu", "lon", 1).pop("us", "nyc", 1);

@@ -1,9 +1,12 @@
 //! Tests of interrupted membership changes and of promises.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
-use openraft::{ChangeMembers, RaftSnapshotBuilder, storage::RaftStateMachine};
+use openraft::{ChangeMembers, EntryPayload, RaftSnapshotBuilder, storage::RaftStateMachine};
 use starling_proto::{
     NodeId,
     purge::Change,
@@ -15,8 +18,8 @@ use super::{
         Log, codec,
         disk::Disk,
         machine::Machine,
-        types::{LeaderId, LogId, MemberInfo, Members, Membership, SnapshotMeta},
-        wire::{Request, Response},
+        types::{Append, Entry, LeaderId, LogId, MemberInfo, Members, Membership, SnapshotMeta, Vote},
+        wire::{Appended, Request, Response},
     },
     world::{Logs, Memory, World, eventually, id, region},
 };
@@ -133,9 +136,8 @@ async fn a_snapshot_that_was_installed_is_not_replaced_by_an_older_one() {
     let meta = |index| {
         let last = LogId { leader_id: LeaderId { term: 1, node_id: id(1) }, index };
         let member_infos = [(id(1), MemberInfo { group_id: 1, epoch: 1, ..MemberInfo::default() })];
-        let members =
-            Membership::new(vec![BTreeSet::from([id(1)])], std::collections::BTreeMap::from(member_infos))
-                .expect("its voter is a member");
+        let members = Membership::new(vec![BTreeSet::from([id(1)])], BTreeMap::from(member_infos))
+            .expect("its voter is a member");
         SnapshotMeta { last_log_id: Some(last), last_membership: Members::new(Some(last), members) }
     };
     machine.install_snapshot(&meta(5), base.clone()).await.expect("installed");
@@ -165,4 +167,29 @@ async fn a_dead_voter_is_removed_when_an_operator_declares_it_lost() {
     // It may come back nevertheless.
     world.start(gone).await;
     world.settled(3).await;
+}
+
+#[tokio::test]
+async fn a_node_without_a_group_takes_the_entries_of_only_one_of_two() {
+    let mut world = World::new(Some(9));
+    for number in 1..=3 {
+        world.start(number).await;
+    }
+    let empty = world.group(3);
+    eventually(|| empty.0.running().map(drop)).await;
+
+    let is_taken = async |leader: u8| {
+        let (node, group_id) = (id(leader), u64::from(leader));
+        let info = MemberInfo { group_id, epoch: group_id, ..MemberInfo::default() };
+        let membership =
+            Membership::new(vec![[node].into()], BTreeMap::from([(node, info)])).expect("it is valid");
+        let log_id = LogId::new(LeaderId { term: 1, node_id: node }, 0);
+        let entries = vec![Entry { log_id, payload: EntryPayload::Membership(membership) }];
+        let append =
+            Append { vote: Vote::new_committed(1, node), prev_log_id: None, entries, leader_commit: None };
+        let call = Call::Group(codec::encode(&Request::Append(group_id, append)).expect("encoded").into());
+        let Reply::Group(bytes) = empty.answer(node, call).await else { panic!("it answers") };
+        matches!(codec::decode(&bytes), Ok(Response::Append(Appended::Success)))
+    };
+    assert_eq!(tokio::join!(biased; is_taken(1), is_taken(2)), (true, false));
 }
