@@ -81,7 +81,7 @@ impl Forming {
         }
     }
 
-    /// Takes the promise back once its group can no longer come.
+    /// Takes the promise back if its group will not form.
     fn check_promise(
         &mut self,
         &Promise { by, epoch, .. }: &Promise,

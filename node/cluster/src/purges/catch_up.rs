@@ -9,7 +9,7 @@ use starling_proto::{
     NodeId,
     members::Status,
     pace::Timer,
-    purge::{Stamp, Versions},
+    purge::{Region, Stamp, Version, Versions},
     wire::{Call, Comparison, Reply},
 };
 use tokio::{
@@ -110,19 +110,9 @@ impl Replicator {
         let parts = &self.0.parts;
         let peer = Peer::of(&parts.view.borrow(), with)?;
         let (here, digest) = (Versions::clone(&parts.store.stamp()), parts.store.catalog().borrow().digest());
-        let is_far_behind = parts.view.borrow().members.get(&with).is_some_and(|there| {
-            let mut logs = there.versions.iter();
-            logs.any(|(region, at)| {
-                here.get(region).filter(|own| own.epoch == at.epoch).map_or(0, |own| own.index) + FAR_BEHIND
-                    < at.index
-            })
-        });
         let asked_ms = parts.clock.up_ms();
         let (call, earlier) = (Call::Compare(here.clone(), digest), || Call::Missing(here.clone()));
-        // The reply may then be a whole catalog, so each failure doubles the time for it.
-        let failures = if is_far_behind { self.0.convergence.failed_pulls.fetch_add(1, Relaxed) } else { 0 };
-        let timeout = (self.timeout(Timer::Call, with) * (1 << failures.min(4)))
-            .min(self.timeout(Timer::Catalog, with));
+        let timeout = self.time_for_pull(with, &here);
         let reply = rpc::call_or_earlier(&*parts.link, peer, call, earlier, timeout).await;
         if reply.is_ok() {
             self.0.convergence.failed_pulls.store(0, Relaxed);
@@ -141,6 +131,28 @@ impl Replicator {
                 None
             }
         }
+    }
+
+    /// A peer that is far ahead may reply with its whole catalog. Each such pull then gets twice as long, until one has a reply.
+    fn time_for_pull(&self, from: NodeId, here: &Versions) -> Duration {
+        let is_far_ahead = |(region, at): (&Region, Version)| {
+            let own = here.get(region).filter(|own| own.epoch == at.epoch);
+            own.map_or(0, |own| own.index) + FAR_BEHIND < at.index
+        };
+        let usual = self.timeout(Timer::Call, from);
+        if !self
+            .0
+            .parts
+            .view
+            .borrow()
+            .members
+            .get(&from)
+            .is_some_and(|peer| peer.versions.iter().any(is_far_ahead))
+        {
+            return usual;
+        }
+        let failures = self.0.convergence.failed_pulls.fetch_add(1, Relaxed);
+        (usual * 2u32.saturating_pow(failures)).min(self.timeout(Timer::Catalog, from))
     }
 
     /// Calls `serve` for each fetch of a peer. If the peer has applied more than this node, the fetch first waits for
