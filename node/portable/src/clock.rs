@@ -74,6 +74,11 @@ pub fn next_tick(period: Duration) -> Sleep {
     sleep_until(latest_tick(period) + period)
 }
 
+/// Sleeps for about `pause`, until one of the [`ticks`] of `period`.
+pub fn tick_after(pause: Duration, period: Duration) -> Sleep {
+    sleep_until(latest_tick(period) + period * (pause.div_duration_f64(period).round() as u32).max(1))
+}
+
 fn latest_tick(period: Duration) -> Instant {
     static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
     let (first, now) = (host().map_or_else(|| *FIRST, |host| host.started()), Instant::now());

@@ -97,10 +97,9 @@ impl Members {
         self.settings.summary_ms * if self.is_frugal() { 2 } else { 1 }
     }
 
-    /// Whether the PoP's first speaker has just said the same, so that a large mesh can be spared this summary.
+    /// Whether the PoP's first speaker has just said the same, so that the mesh can be spared this summary.
     pub fn is_said_already(&self, summary: &PopSummary, now: UnixMs) -> bool {
-        let said = self.last_sent.by_first.as_ref().filter(|_| self.following.has_delegates);
-        said.is_some_and(|(first, at_ms)| {
+        self.last_sent.by_first.as_ref().is_some_and(|(first, at_ms)| {
             let is_same = first.roster_hash == summary.roster_hash
                 && standing_of(&first.report) == standing_of(&summary.report);
             now - at_ms <= self.summary_pause_ms() + self.settings.heartbeat_ms

@@ -184,7 +184,8 @@ fn config(heartbeat_ms: u64, world: &IdentTopic) -> Result<gossipsub::Config, St
         .gossip_lazy(2)
         .gossip_factor(0.1)
         .heartbeat_initial_delay(Duration::from_millis(heartbeat_ms / 2))
-        .heartbeat_interval(Duration::from_millis(heartbeat_ms))
+        // These rounds only repair the topic mesh and lost messages, and are a large part of what an idle node does.
+        .heartbeat_interval(Duration::from_millis((2 * heartbeat_ms).min(1_000)))
         .duplicate_cache_time(Duration::from_secs(60))
         .max_publish_messages(512)
         .max_control_messages_sent(IDS_MAX)

@@ -32,7 +32,7 @@ use super::{
     wire::{Request, Response, ask},
 };
 
-const TICK: Duration = Duration::from_millis(250);
+pub(super) const TICK: Duration = Duration::from_millis(250);
 
 impl Member {
     /// Returns only if this node must drop its Raft log.
@@ -70,7 +70,11 @@ impl Member {
 
             action = decider.handle(input, &facts);
             change.take_if(|_| !decider.is_changing());
-            running.raft.runtime_config().elect(decider.decided().may_campaign);
+            // Each call wakes Raft.
+            let (config, may_campaign) = (running.raft.runtime_config(), decider.decided().may_campaign);
+            if config.is_elect_enabled() != may_campaign {
+                config.elect(may_campaign);
+            }
             self.show(decider);
             match &action {
                 Some(Action::Leave) => return Ended::Dismissed,

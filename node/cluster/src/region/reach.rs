@@ -3,15 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::join_all};
+use starling_base::clock::tick_after;
 use starling_proto::{
     NodeId,
     members::Status,
     pace::Timer,
     wire::{Call, Reply},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::member::Member;
+use super::{decide::TICK, member::Member};
 
 /// The peers that one check asks.
 const ASKED_MAX: usize = 3;
@@ -23,7 +24,7 @@ impl Member {
         loop {
             // A check that fails waits for timeouts, and until the second one has ended no proposal reaches this leader.
             let spent = if has_failed { began.elapsed() } else { Duration::ZERO };
-            sleep(self.wire.pace(None).of(Timer::ReachCheck).saturating_sub(spent)).await;
+            tick_after(self.wire.pace(None).of(Timer::ReachCheck).saturating_sub(spent), TICK).await;
             began = Instant::now();
             let peers = self.peers_that_cannot_call().await;
             let is_repeated = std::mem::replace(&mut has_failed, !peers.is_empty());

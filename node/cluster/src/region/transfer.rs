@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use starling_base::{
     channels::seen,
+    clock::tick_after,
     simulation::{InjectedBug, RareBranch, has_bug, reach},
 };
 use starling_proto::{
@@ -16,10 +17,11 @@ use starling_proto::{
     members::Status,
     wire::{Call, Reply},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{
     GroupStatus, HAND_OVER_TIMEOUT,
+    decide::TICK,
     member::{Member, Running},
     wire::{Request, Response, ask},
 };
@@ -115,7 +117,7 @@ impl Member {
         // The voters among which this node was the best, its longest round trip to them, and when.
         let mut best_of: Option<(Vec<NodeId>, Duration, Instant)> = None;
         loop {
-            sleep(pause.advance()).await;
+            tick_after(pause.advance(), TICK).await;
             let (before, voters) = (found.take(), self.voters());
             let leads = running.leads() && !has_bug(InjectedBug::FarLeadersStay);
             let farthest = self.farthest_of(&voters).filter(|_| leads).unwrap_or_default();

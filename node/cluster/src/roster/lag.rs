@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_base::{
-    clock::next_tick,
+    clock::tick_after,
     problem::Problem,
     records::CommitError,
     simulation::{RareBranch, reach},
@@ -16,7 +16,6 @@ use starling_proto::{
     purge::{Region, Version, kinds::LAGGING},
     roster::Lagging,
 };
-use tokio::time::sleep;
 
 use super::{Parts, RosterManager, TICK, problems::NODE_LAGGING};
 
@@ -44,8 +43,7 @@ impl RosterManager {
         let mut awaited = Awaited::new();
         let mut unwritten_ticks = 0;
         loop {
-            sleep(replication.link.pace(None).of(Timer::LagCheck).saturating_sub(TICK)).await;
-            next_tick(TICK).await;
+            tick_after(replication.link.pace(None).of(Timer::LagCheck), TICK).await;
             unwritten_ticks = if replication.logs().has_unwritten() { unwritten_ticks + 1 } else { 0 };
             let mut changes = self.judge_others(&mut awaited, ticks_max);
             let is_unwritten = unwritten_ticks > ticks_max;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_base::records::CommitError;
+use starling_base::{clock::next_tick, records::CommitError};
 use starling_proto::{
     Backoff, NodeId,
     members::{Status, View},
@@ -29,14 +29,14 @@ impl RosterManager {
         let mut retry = Backoff::new(TICK, RETRY_MAX);
         loop {
             let is_enrolled = self.roster().nodes.contains_key(&self.view().me);
-            sleep(if is_enrolled { TICK } else { FIRST_TICK }).await;
+            next_tick(if is_enrolled { TICK } else { FIRST_TICK }).await;
             let has_leader = replication.group.status().borrow().leader.is_some();
             let has_region = has_leader || replication.leases.held().into_values().any(|is_held| is_held);
             if !replication.trust.is_caught_up() || !has_region {
                 continue;
             }
             let mut changed = self.enrol().await.and(self.purge_merged_buckets().await);
-            if settled.1.elapsed() >= TICK {
+            if settled.1.elapsed() >= TICK * 3 / 4 {
                 let earlier = std::mem::replace(&mut settled, (self.roster(), Instant::now())).0;
                 changed = changed.and(self.update_others(&earlier).await);
             }

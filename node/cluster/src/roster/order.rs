@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use starling_api::regions::Order;
-use starling_base::simulation::{InjectedBug, RareBranch, has_bug, reach};
+use starling_base::{
+    clock::tick_after,
+    simulation::{InjectedBug, RareBranch, has_bug, reach},
+};
 use starling_proto::{
     pace::Timer,
     purge::{Change, EntryId, Region, kinds::ORDER},
@@ -12,7 +15,7 @@ use starling_proto::{
 };
 use tokio::time::sleep;
 
-use super::{CommandError, Parts, RegionState, RosterManager};
+use super::{CommandError, Parts, RegionState, RosterManager, TICK};
 use crate::purges::order::{CHOSEN, SLOW};
 
 /// A commit that takes longer at its own leader is slow.
@@ -65,8 +68,9 @@ impl RosterManager {
         let (group, region) = (&replication.group, settings.region.as_str());
         while !has_bug(InjectedBug::SlowRegionsKeepOrdering) {
             let was_slow = replication.is_slow(region);
-            sleep(if was_slow { RETRY_EVERY } else { replication.link.pace(None).of(Timer::SpeedCheck) })
-                .await;
+            let pause =
+                if was_slow { RETRY_EVERY } else { replication.link.pace(None).of(Timer::SpeedCheck) };
+            tick_after(pause, TICK).await;
             let may_have_turned = match was_slow {
                 true => !group.is_stalled(),
                 false => {

@@ -132,7 +132,7 @@ fn a_heartbeat_changes_no_member_of_another_pop() {
 
 #[test]
 fn the_second_delegate_speaks_only_when_the_first_is_silent_or_says_something_else() {
-    let mut fixture = Fixture::with(Settings { remote_connections: 2, ..Settings::default() });
+    let mut fixture = Fixture::with(Settings::default());
     fixture.feed(Input::Roster(nodes_of_par(3)));
     fixture.passes(500, &[1]);
     let own = fixture.members.summary(false);
