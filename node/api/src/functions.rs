@@ -62,6 +62,15 @@ pub struct NodeStatus {
     pub usage: Usage,
 }
 
+impl NodeStatus {
+    /// The problem of a version that has neither loaded nor failed. Nodes compare these words, so they are a part of the protocol.
+    pub const LOADING: &str = "it is still loading";
+
+    pub fn is_loading(&self) -> bool {
+        self.problem.as_deref() == Some(Self::LOADING)
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "FunctionVersion")]
 pub struct Version {

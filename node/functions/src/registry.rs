@@ -429,7 +429,7 @@ impl Deployed {
         let worker = self.serving.program.state().and_then(Result::ok);
         NodeStatus {
             version: self.serving.number,
-            problem: self.wanted.program.state().map_or(Some("it is still loading".to_owned()), Result::err),
+            problem: self.wanted.program.state().map_or(Some(NodeStatus::LOADING.to_owned()), Result::err),
             pid: worker.as_ref().map(|worker| worker.pid),
             worker_bytes: worker.map_or(0, |worker| worker.resident_bytes.load(Relaxed))
                 + self.serving.program.progress.pool.resident_bytes(),

@@ -114,18 +114,7 @@ router_id = "10.0.0.2"
             &admin,
         ])
         .await;
-        // A worker has a low priority, so on a busy machine it may load for longer than the command waits.
-        let is_loading = set.code == Some(3) && set.stdout.contains("it is still loading");
-        assert!(set.code == Some(0) || is_loading, "{set:?}");
-        until("both nodes have loaded the function", async || {
-            let report = mesh.node("lon-1").admin_json("/v1/functions").await;
-            let has_loaded = |name| {
-                let status = &report["functions"][0]["nodes"][name];
-                status["version"] == 1 && status["problem"].is_null()
-            };
-            if has_loaded("lon-1") && has_loaded("lon-2") { Ok(()) } else { Err(report.to_string()) }
-        })
-        .await;
+        assert_eq!(set.code, Some(0), "{set:?}");
         let site = Self { mesh, _router: router, _origin: origin, _dir: dir };
         for target in ["/a", "/a", "/b", "/broken"] {
             site.node().get_with(target, &[("host", "shop.test")]).await;
