@@ -52,8 +52,8 @@ pub async fn happen(world: &'static World, incident: &Incident, began: Instant) 
             record(world, this, Fault::Pause);
             process.pause();
             over.await;
-            record(world, this, Fault::Resume);
             process.resume();
+            record_if_running_freely(world, number);
         }
         What::Starve { sharers } => {
             // To the checker, it is paused now and then. If its handshakes can time out, its links are bad too.
@@ -65,11 +65,11 @@ pub async fn happen(world: &'static World, incident: &Incident, began: Instant) 
             }
             machine.core_sharers.store(sharers, Relaxed);
             over.await;
-            record(world, this, Fault::Resume);
+            machine.core_sharers.store(world.plan.geography.nodes_per_core.unwrap_or(1), Relaxed);
+            record_if_running_freely(world, number);
             if has_bad_links {
                 record(world, &[], |_| Fault::Heal);
             }
-            machine.core_sharers.store(world.plan.geography.nodes_per_core.unwrap_or(1), Relaxed);
         }
         What::Disk(condition) => {
             // A slow disk hangs for a while at each sync.
@@ -105,6 +105,13 @@ pub async fn happen(world: &'static World, incident: &Incident, began: Instant) 
                 info!("== #{} has failed: {error}", incident.number);
             }
         }
+    }
+}
+
+/// The checker knows a pause and a starvation as one fault, which ends with the last of them.
+fn record_if_running_freely(world: &World, number: usize) {
+    if !world.is_starved(number) && world.process(number).is_none_or(Process::is_running) {
+        record(world, &[number], Fault::Resume);
     }
 }
 

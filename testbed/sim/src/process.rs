@@ -61,7 +61,7 @@ impl Process {
             ended: CancellationToken::new(),
         }));
         *process.machine().process.lock() = Some(process);
-        if process.machine().core_sharers.load(Relaxed) != world.plan.geography.nodes_per_core.unwrap_or(1) {
+        if world.is_starved(number) {
             // To the checker, a start has ended the starvation of the machine.
             record(world, &[number], Fault::Pause);
         }

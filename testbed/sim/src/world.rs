@@ -106,6 +106,11 @@ impl World {
         *self.machines[number].process.lock()
     }
 
+    /// Whether a fault gives this machine less of a core than the others have.
+    pub fn is_starved(&self, number: usize) -> bool {
+        self.machines[number].core_sharers.load(Relaxed) != self.plan.geography.nodes_per_core.unwrap_or(1)
+    }
+
     /// The replayed PoP that has the address with this number.
     pub fn replayed_at(&self, number: usize) -> Option<&ReplayedPop> {
         self.replayed.get(number.checked_sub(self.machines.len())? / self.plan.replayed.first()?)
