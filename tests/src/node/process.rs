@@ -1,6 +1,6 @@
 //! The process of a node, from its start until it is gone.
 
-use std::{fs, net::SocketAddr, path::Path, process::Stdio};
+use std::{fs, net::SocketAddr, path::Path, process::Stdio, time::Duration};
 
 use tokio::{
     fs::File,
@@ -16,6 +16,9 @@ use super::{
     command::{command, command_in, command_under},
 };
 use crate::{TEST_TIMEOUT, logs::NodeLogs};
+
+/// Unlike most waits, a start is all work. With many services it takes seconds of CPU, of which a busy machine gives a node little.
+const START_TIMEOUT: Duration = TEST_TIMEOUT.saturating_mul(5);
 
 /// A running process and where it listens.
 pub(super) struct Running {
@@ -62,7 +65,7 @@ impl Running {
         let stdout = child.stdout.take().expect("standard output is piped");
         let (tell, told) = oneshot::channel();
         let stdout = tokio::spawn(read_stdout(stdout, File::from_std(append(&logs.stdout)), tell));
-        match timeout(TEST_TIMEOUT, told).await {
+        match timeout(START_TIMEOUT, told).await {
             Ok(Ok(listening)) => Ok(Self { child, pid, listening, stdout }),
             _ => Err(fs::read_to_string(&logs.stderr).unwrap_or_default()),
         }

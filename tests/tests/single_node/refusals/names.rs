@@ -87,6 +87,8 @@ async fn assert_forgets(zone: Zone, names: &NameServer, node: &Node, origin: &Te
     assert!(node.stderr().contains("the name of an origin does not resolve"));
 
     names.zone.send_replace(Zone::Loopback);
+    // The node asks every second. This request waits for a lookup that may have begun before the name returned.
+    send(node, "GET", "/first").await;
     send(node, "GET", "/new").await.expect_status(200);
     has_problems(node, &[]).await;
 }
