@@ -297,14 +297,16 @@ impl RemotePops {
 }
 
 impl LastSummary {
-    /// A speaker that restarts with its clock set back counts from a lower number, but has a later incarnation.
+    /// A speaker that restarts with its clock set back counts from a lower number, but has a later incarnation. Only a roster
+    /// tells the incarnation, so the first roster always counts.
     fn is_older_than(&self, summary: &PopSummary, speaker: NodeId) -> bool {
         let incarnation = |summary: &PopSummary| {
             let own = summary.roster.iter().find(|entry| entry.profile.node() == speaker)?;
             Some(own.profile.incarnation)
         };
         let both = || self.summary.as_deref().and_then(incarnation).zip(incarnation(summary));
-        self.seq < summary.seq || both().is_some_and(|(last, new)| last < new)
+        let is_first_roster = self.summary.is_none() && !summary.roster.is_empty();
+        self.seq < summary.seq || is_first_roster || both().is_some_and(|(last, new)| last < new)
     }
 }
 

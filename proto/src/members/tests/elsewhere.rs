@@ -40,6 +40,19 @@ fn a_speaker_that_restarts_with_its_clock_set_back_is_heard() {
 }
 
 #[test]
+fn such_a_speaker_is_also_heard_where_its_former_roster_never_arrived() {
+    let mut fixture = Fixture::begins();
+    fixture.feed(Input::Roster(roster(&[1])));
+    let without_roster = PopSummary { roster: Vec::new(), ..summary_of_par(1_000, &roster(&[1])) };
+    fixture.feed(Input::Summary { from: id(1), summary: Arc::new(without_roster) });
+    fixture.passes(11_000, &[]);
+    assert_eq!(fixture.status(1), Some(Status::Suspect));
+    let restarted = Profile { incarnation: par(1).incarnation + 1, ..par(1) };
+    fixture.par_publishes(1, 2, &[entry(restarted, Status::Alive)]);
+    assert_eq!(fixture.status(1), Some(Status::Alive));
+}
+
+#[test]
 fn a_node_elsewhere_never_times_out_before_a_neighbour() {
     for (suspect_after_ms, dead_after_ms) in
         [(2_000, 6_000), (2_000, 60_000), (20_000, 25_000), (40_000, 60_000)]
