@@ -11,7 +11,7 @@ use starling_base::{
 };
 use starling_proto::{
     NodeId,
-    members::View,
+    members::{Status, View},
     pace::Timer,
     purge::{Region, Version, kinds::LAGGING},
     roster::Lagging,
@@ -23,6 +23,9 @@ use super::{Parts, RosterManager, TICK, problems::NODE_LAGGING};
 const HEARD_MS: u64 = 3_000;
 /// However short the lease is, a node that has died is not heard in so many ticks.
 const TICKS_MIN: u64 = 6;
+/// The nodes of a PoP in which one is suspect get so many times as long. The path to that PoP may have failed, and they need
+/// not be slow while this node is still looking for a detour.
+const SUSPECT_PATIENCE: u64 = 3;
 
 type Awaited = BTreeMap<NodeId, Goal>;
 
@@ -106,7 +109,11 @@ impl RosterManager {
 
         let recorded = Lagging::of(&records.catalog());
         let lagging = self.in_force(&recorded, &view);
-        let new = awaited.iter().filter(|(node, goal)| goal.ticks > ticks_max && !lagging.contains_key(node));
+        let is_overdue = |node: &NodeId, goal: &Goal| {
+            let is_suspect = view.members.pop_of(node).is_some_and(|pop| pop.count(Status::Suspect) > 0);
+            goal.ticks > ticks_max * if is_suspect { SUSPECT_PATIENCE } else { 1 }
+        };
+        let new = awaited.iter().filter(|(node, goal)| is_overdue(node, goal) && !lagging.contains_key(node));
         let new = new
             .map(|(node, _)| (node.to_string(), Some(region.to_string())))
             .inspect(|_| reach(RareBranch::LaggingNode));
