@@ -28,8 +28,9 @@ use super::{
 
 /// The pauses between a leader's comparisons of distances, while some voter takes no part.
 const COMPARE_EVERY: Backoff = Backoff::from_millis(2_000, 16_000);
-/// The pause after a comparison of all voters, unless they change.
-const COMPARE_AGAIN: Duration = Duration::from_secs(300);
+/// The pauses after a comparison of all voters, unless they change. The first are short, because whatever has moved the leadership
+/// here, such as a lack of CPU, may also have made the former leader look far away.
+const COMPARE_AGAIN: Backoff = Backoff::from_millis(20_000, 300_000);
 /// The shortest of so many pings counts, since loss and load only add to a round trip.
 const PINGS: u32 = 2;
 /// A voter that has given up the leadership, or whose disk has stalled, does not offer itself as nearer for so long.
@@ -113,17 +114,20 @@ impl Member {
 
     /// Runs for ever. A leader moves the leadership if two comparisons in a row find the same nearer voter.
     pub async fn seek_nearest_leader(&self, running: &Running) {
-        let (mut pause, mut found) = (COMPARE_EVERY, None);
-        // The voters among which this node was the best, its longest round trip to them, and when.
+        let (mut pause, mut validity, mut found) = (COMPARE_EVERY, COMPARE_AGAIN, None);
+        // The voters among which this node was the best, its longest round trip to them, and until when that holds.
         let mut best_of: Option<(Vec<NodeId>, Duration, Instant)> = None;
         loop {
             tick_after(pause.advance(), TICK).await;
             let (before, voters) = (found.take(), self.voters());
             let leads = running.leads() && !has_bug(InjectedBug::FarLeadersStay);
             let farthest = self.farthest_of(&voters).filter(|_| leads).unwrap_or_default();
-            best_of.take_if(|(compared, known, at)| {
+            if !leads {
+                validity.reset();
+            }
+            best_of.take_if(|(compared, known, until)| {
                 let has_moved = farthest > *known * 3 / 2 + NEGLIGIBLE_ROUND_TRIP;
-                !leads || has_moved || *compared != voters || at.elapsed() >= COMPARE_AGAIN
+                !leads || has_moved || *compared != voters || Instant::now() >= *until
             });
             if best_of.is_some() || farthest < NEGLIGIBLE_ROUND_TRIP {
                 pause.reset();
@@ -133,7 +137,7 @@ impl Member {
             found = nearer_leader(self.settings.me, &voters, &measured);
             let Some(nearer) = found else {
                 let is_complete = measured.values().all(|distances| distances.len() + 1 == voters.len());
-                best_of = is_complete.then(|| (voters, farthest, Instant::now()));
+                best_of = is_complete.then(|| (voters, farthest, Instant::now() + validity.advance()));
                 continue;
             };
             pause.reset();
