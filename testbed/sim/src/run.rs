@@ -45,6 +45,8 @@ const COMMAND_STEPS: u64 = 6;
 const WRITE_SEEN_MS: u64 = 1_000;
 /// A notice may need a connection, and a relay or a detour.
 const WRITE_STEPS: u64 = 3;
+/// A leader checks twice whether it can be called. Its successor is then elected, and commits a first entry.
+const FAILOVER_STEPS: u64 = 4;
 /// A large mesh starts within about this time.
 const START_MS: u64 = 10_000;
 const IDLE_S: u64 = 6;
@@ -126,6 +128,7 @@ fn begin_history(world: &World) {
     let step_ms = plan.geography.step_ms();
     world.observe(&plan.sites[0], Fact::UsualCommandMs(USUAL_COMMAND_MS + COMMAND_STEPS * step_ms));
     world.observe(&plan.sites[0], Fact::WritesSeenWithinMs(WRITE_SEEN_MS + WRITE_STEPS * step_ms));
+    world.observe(&plan.sites[0], Fact::FailsOverLaterByMs(FAILOVER_STEPS * step_ms));
 }
 
 async fn live(world: &'static World, team: &'static Team) {

@@ -95,6 +95,7 @@ fn defect_of(node: &Node) -> Option<&'static str> {
             "is not in the roster",
         ),
         (node.replication.trust.is_caught_up(), "has not caught up"),
+        (node.replication.group.unreached_by().is_empty(), "believes that peers cannot call it"),
         (node.is_fenced(), "is unfenced"),
         (!node.has_orphans(), "holds purges that the present epoch lacks"),
         (

@@ -119,6 +119,8 @@ pub enum Fact {
     WritesSeenWithinMs(u64),
     /// For so long from now on it answered nothing, not even a request for its status.
     Stalls { for_us: u64 },
+    /// In this run, distance and slow disks add so much to the time in which the mesh notices a fault and elects a leader.
+    FailsOverLaterByMs(u64),
 }
 
 /// The parameters of a run.

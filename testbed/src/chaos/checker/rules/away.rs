@@ -68,7 +68,11 @@ impl<'a> Absences<'a> {
     fn of(events: &'a [Event]) -> Self {
         let from = |from_us| Span { from_us, to_us: Micros::MAX };
         let mut all = Self { is_never_whole: true, away: Vec::new(), excused: vec![from(0)] };
+        let mut notice_us = NOTICE_US;
         for event in events {
+            if let Event::Observed { fact: Fact::FailsOverLaterByMs(ms), .. } = event {
+                notice_us = NOTICE_US + ms * 1_000;
+            }
             if let Event::Observed { at_us, fact: Fact::GivesUpRegion, .. } = event {
                 // Its nodes leave their group at once, so more than one is away.
                 all.excused.push(from(*at_us));
@@ -104,7 +108,7 @@ impl<'a> Absences<'a> {
             };
             all.away.extend(gone.iter().map(|node| (node.as_str(), from(*at_us))));
             if !is_announced {
-                all.excused.push(Span { from_us: *at_us, to_us: done_us + NOTICE_US });
+                all.excused.push(Span { from_us: *at_us, to_us: done_us + notice_us });
             }
         }
         all
