@@ -113,7 +113,7 @@ impl Inner {
     }
 
     fn handshake_permit(&self, address: SocketAddr) -> Option<ConnectionPermit> {
-        if !self.policy.budget.accepts(self.handshakes.count()) {
+        if !self.policy.accepts_handshake(self.handshakes.count()) {
             self.totals.connections_refused.add(1);
             return None;
         }

@@ -24,8 +24,7 @@ const PAUSE_PER_LATENESS: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The handshakes of a full budget. A small mesh needs no more.
 const BURST: f64 = 32.0;
-/// A starved node accepts so many handshakes at once, divided by its lateness in seconds.
-const ACCEPTED_AT_ONE_SECOND: f64 = 2.0;
+/// Even a starved node accepts so many handshakes at once.
 const ACCEPTED_MIN: usize = 2;
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
@@ -77,12 +76,12 @@ impl Budget {
         !self.0.lock().is_starved()
     }
 
-    /// Whether this node takes a peer's handshake beside so many others, or would only make those time out.
-    pub fn accepts(&self, under_way: usize) -> bool {
+    /// Whether a handshake can end within this time, if each of the others delays it by the lateness.
+    pub(super) fn accepts(&self, under_way: usize, within: Duration) -> bool {
         let state = self.0.lock();
         under_way < ACCEPTED_MIN
             || !state.is_starved()
-            || state.lateness.as_secs_f64() * under_way as f64 <= ACCEPTED_AT_ONE_SECOND
+            || state.lateness.as_secs_f64() * under_way as f64 <= within.as_secs_f64()
     }
 
     /// Measures the lateness of the caller's runtime, for ever.
@@ -149,7 +148,15 @@ mod tests {
         (0..20).for_each(|_| _ = budget.sample(Duration::from_secs(1), SAMPLE_EVERY));
         let classes = [Class::Upkeep, Class::Purge, Class::Consensus, Class::Visitor];
         assert_eq!(classes.map(|class| (0..100).filter(|_| budget.admits(class)).count()), [16, 8, 8, 100]);
-        assert_eq!([1, 3].map(|under_way| budget.accepts(under_way)), [true, false]);
+    }
+
+    #[test]
+    fn a_handshake_is_refused_only_if_it_would_time_out() {
+        let budget = Budget::default();
+        (0..20).for_each(|_| _ = budget.sample(Duration::from_secs(1), SAMPLE_EVERY));
+        let accepted =
+            |seconds| [1, 3, 40].map(|others| budget.accepts(others, Duration::from_secs(seconds)));
+        assert_eq!([2, 30].map(accepted), [[true, false, false], [true, true, false]]);
     }
 
     #[test]

@@ -101,6 +101,11 @@ impl Policy {
         self.pace(peer).stretched(self.connect_timeout)
     }
 
+    /// Whether this node takes a peer's handshake beside so many others, or would only make those time out.
+    pub fn accepts_handshake(&self, under_way: usize) -> bool {
+        self.budget.accepts(under_way, self.connect_timeout)
+    }
+
     /// Whether a greeting may be sent now. It has a connection of its own.
     pub fn admits_greeting(&self) -> bool {
         self.budget.admits(Class::Upkeep)

@@ -308,7 +308,7 @@ pub async fn handshake(me: &'static Node, to: usize, carrier: Option<Carrier>) -
 async fn accept(node: &'static Node) -> Option<&'static Node> {
     let Link { state, policy, process, .. } = &*node.link;
     // It has taken all earlier connections from its socket, and counts those that wait for the CPU.
-    if !enter(*process, || policy.budget.accepts(state.lock().accepting)) {
+    if !enter(*process, || policy.accepts_handshake(state.lock().accepting)) {
         process.work(cpu::CALL).await;
         return None;
     }
