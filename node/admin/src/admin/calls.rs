@@ -11,7 +11,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use starling_analytics::Missing;
 use starling_base::access_log::timestamp;
-use starling_link::rpc::{CallError, Rpc};
+use starling_link::{
+    AskErrorKind,
+    rpc::{CallError, Rpc},
+};
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
@@ -20,11 +23,13 @@ use starling_proto::{
     ticket::Claim,
     wire::{Call, Reply},
 };
+use tokio::time::{Instant, sleep};
 
 use super::{AdminState, Answer};
 
 /// A node reads its cache within five seconds.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(7);
+const PAUSE_BEFORE_ASKING_AGAIN: Duration = Duration::from_millis(100);
 /// Refusals travel between nodes as text, so these words are a part of the protocol.
 pub(super) const UNKNOWN_REQUEST: &str = "it does not know this request";
 
@@ -56,6 +61,17 @@ pub(super) trait NodeCall: Clone + Serialize + DeserializeOwned + Send + Sync + 
     }
 }
 
+/// Asks what a node has made of a change, such as rules to compile. A busy node may need longer for that than one call lasts.
+pub(super) trait ChangeCall: NodeCall {
+    /// How long such nodes are asked again. The commands and the dashboard wait longer.
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    /// Whether the reply says that the node still works on the change.
+    fn is_unfinished(_: &Self::Reply) -> bool {
+        false
+    }
+}
+
 #[derive(Clone)]
 struct Message(String);
 
@@ -73,6 +89,7 @@ impl Rpc for Message {
 
 /// The replies of several nodes, this node's first, and the nodes that gave none.
 type Replies<T> = (Vec<(Claim, T)>, Vec<Missing>);
+type Outcomes<T> = BTreeMap<NodeId, Result<T, CallError>>;
 
 impl AdminState {
     /// Calls one node, which may be this one.
@@ -116,7 +133,7 @@ impl AdminState {
         nodes: Vec<NodeId>,
         call: C,
         limit: Duration,
-    ) -> BTreeMap<NodeId, Result<C::Reply, CallError>> {
+    ) -> Outcomes<C::Reply> {
         let mut replies = BTreeMap::new();
         self.for_each_reply(nodes, call, limit, |node, reply| drop(replies.insert(node, reply))).await;
         replies
@@ -125,29 +142,31 @@ impl AdminState {
     /// Asks all live nodes. The other members count as missing.
     pub(super) async fn ask_all<C: NodeCall>(&self, call: C) -> Replies<C::Reply> {
         let view = (self.view)();
-        let ids = view.expected().map(|(id, _)| *id).collect();
-        self.ask_members(&view, ids, call, |status| status == Status::Alive).await
+        let ids = Vec::from_iter(view.expected().map(|(id, _)| *id));
+        let asked = ids.iter().filter(|id| **id == view.me || view.members[id].status == Status::Alive);
+        let replies = self.relay_to_all(asked.copied().collect(), call, CACHE_TIMEOUT).await;
+        self.by_name(&view, &ids, replies)
     }
 
-    /// Asks the nodes after a change. As for a purge, suspect nodes count, and absent and lagging ones catch up later.
-    pub(super) async fn ask_present<C: NodeCall>(&self, call: C) -> Replies<C::Reply> {
+    /// Asks the nodes after a change, and waits for those that still work on it.
+    pub(super) async fn ask_present<C: ChangeCall>(&self, call: C) -> Replies<C::Reply> {
         let view = (self.view)();
+        let ids = self.present(&view);
+        let ask = |nodes| self.relay_to_all(nodes, call.clone(), CACHE_TIMEOUT);
+        let replies = until_done::<C, _>(ids.clone(), ask, || self.present(&(self.view)())).await;
+        self.by_name(&view, &ids, replies)
+    }
+
+    /// As for a purge, suspect nodes count, and absent and lagging ones catch up later.
+    fn present(&self, view: &View) -> Vec<NodeId> {
         let lagging = Lagging::of(&self.records.catalog());
         let present = view
             .expected()
             .filter(|(id, member)| (member.status.is_in_ring() && !lagging.contains(id)) || **id == view.me);
-        self.ask_members(&view, present.map(|(id, _)| *id).collect(), call, |_| true).await
+        present.map(|(id, _)| *id).collect()
     }
 
-    async fn ask_members<C: NodeCall>(
-        &self,
-        view: &View,
-        ids: Vec<NodeId>,
-        call: C,
-        is_asked: fn(Status) -> bool,
-    ) -> Replies<C::Reply> {
-        let asked = ids.iter().copied().filter(|id| *id == view.me || is_asked(view.members[id].status));
-        let mut replies = self.relay_to_all(asked.collect(), call, CACHE_TIMEOUT).await;
+    fn by_name<T>(&self, view: &View, ids: &[NodeId], mut replies: Outcomes<T>) -> Replies<T> {
         let mut all = Vec::from_iter(ids.iter().map(|id| {
             let member = &view.members[id];
             (
@@ -188,10 +207,67 @@ impl AdminState {
     }
 }
 
+/// Asks the nodes, and then again those that have not finished or answered in time, while they are `present`.
+async fn until_done<C: ChangeCall, F: Future<Output = Outcomes<C::Reply>>>(
+    mut nodes: Vec<NodeId>,
+    ask: impl Fn(Vec<NodeId>) -> F,
+    present: impl Fn() -> Vec<NodeId>,
+) -> Outcomes<C::Reply> {
+    let (deadline, mut outcomes) = (Instant::now() + C::PATIENCE, Outcomes::new());
+    loop {
+        outcomes.extend(ask(nodes).await);
+        nodes = present();
+        nodes.retain(|node| match outcomes.get(node) {
+            Some(Ok(reply)) => C::is_unfinished(reply),
+            Some(Err(error)) => *error == CallError::Link(AskErrorKind::Silent),
+            None => false,
+        });
+        if nodes.is_empty() || Instant::now() >= deadline {
+            return outcomes;
+        }
+        sleep(PAUSE_BEFORE_ASKING_AGAIN).await;
+    }
+}
+
 fn read<C: NodeCall>(json: Result<Bytes, CallError>) -> Result<C::Reply, CallError> {
     match json {
         Ok(json) => serde_json::from_slice(&json).map_err(|error| CallError::Unreadable(error.to_string())),
         Err(CallError::Failed(why)) if why == UNKNOWN_REQUEST => Err(CallError::EarlierRelease),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::waf::SettleWaf;
+
+    const SILENT: CallError = CallError::Link(AskErrorKind::Silent);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_waits_for_a_busy_node_while_it_is_present_and_asks_no_other_again() {
+        let all @ [quick, busy, dying, refusing, stuck] =
+            [1, 2, 3, 4, 5].map(|n| NodeId::from_bytes([n; 32]));
+        let asked = &parking_lot::Mutex::new(BTreeMap::<NodeId, u32>::new());
+        let times = |node| asked.lock()[&node];
+        let answer = |node| {
+            *asked.lock().entry(node).or_default() += 1;
+            match node {
+                _ if node == quick || (node == busy && times(node) == 3) => Ok(Vec::new()),
+                _ if node == refusing => Err(CallError::EarlierRelease),
+                _ => Err(SILENT),
+            }
+        };
+        let ask = async |nodes: Vec<NodeId>| {
+            sleep(CACHE_TIMEOUT).await;
+            Outcomes::from_iter(nodes.into_iter().map(|node| (node, answer(node))))
+        };
+        let present = || all.into_iter().filter(|node| *node != dying || times(dying) < 2).collect();
+
+        let outcomes = until_done::<SettleWaf, _>(all.to_vec(), ask, present).await;
+        let expected =
+            [Ok(Vec::new()), Ok(Vec::new()), Err(SILENT), Err(CallError::EarlierRelease), Err(SILENT)];
+        assert_eq!(outcomes, all.into_iter().zip(expected).collect());
+        assert_eq!([quick, busy, dying, refusing, stuck].map(times), [1, 3, 2, 1, 9]);
     }
 }

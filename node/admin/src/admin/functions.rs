@@ -23,11 +23,10 @@ use starling_proto::{
     purge::kinds::FUNCTION,
     settings::formats::{NAME_RULE, is_name},
 };
-use tokio::time::Instant;
 
 use super::{
     AdminState, Answer, Api, ApiError, ETag, Empty, IfMatch, JsonBody, Params, Permit, audit,
-    calls::NodeCall,
+    calls::{ChangeCall, NodeCall},
     conditions::etag,
     extract::{body_within, demand_type, json_within},
     levels::demand_level,
@@ -39,8 +38,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
 /// A node reports a function that takes longer as still loading.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// A change asks such nodes again for this long. A large function takes a while, and a busy node serves its hits first.
-const ALL_LOADED_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) const BYTES: &str = "application/octet-stream";
 
 #[derive(Deserialize, JsonSchema)]
@@ -97,6 +94,15 @@ impl NodeCall for FunctionsCall {
 
     async fn run(self, state: &AdminState) -> Answer<Self::Reply> {
         Ok(state.functions()?.report(self.0.as_deref(), LOAD_TIMEOUT).await)
+    }
+}
+
+impl ChangeCall for FunctionsCall {
+    /// A large function takes a while, and a busy node serves its hits first.
+    const PATIENCE: Duration = Duration::from_secs(120);
+
+    fn is_unfinished(reply: &Self::Reply) -> bool {
+        reply.values().any(NodeStatus::is_loading)
     }
 }
 
@@ -197,14 +203,7 @@ async fn settle(
     let version = changed.version;
     version.inspect(|version| audit::note(None, format!("function {name}, version {version}")));
     api.applied(changed.id.clone()).await;
-    let deadline = Instant::now() + ALL_LOADED_TIMEOUT;
-    let (answers, mut missing) = loop {
-        let (answers, missing) = api.state.ask_present(FunctionsCall(Some(key.clone()))).await;
-        let is_loading = answers.iter().any(|(_, all)| all.get(&key).is_some_and(NodeStatus::is_loading));
-        if !is_loading || Instant::now() >= deadline {
-            break (answers, missing);
-        }
-    };
+    let (answers, mut missing) = api.state.ask_present(FunctionsCall(Some(key.clone()))).await;
     let now = api.state.function(&service, &name)?;
     let current = now.as_ref().map(|now| now.version);
     let newest = now.and_then(|now| Some(now.versions.last()?.number));

@@ -24,7 +24,7 @@ use starling_state::{
 
 use super::{
     AdminState, Answer, Api, ApiError, ETag, IfMatch, JsonBody, Params, Permit, audit,
-    calls::NodeCall,
+    calls::{ChangeCall, NodeCall},
     levels::demand_level,
     operations::SET_TIMEOUT,
     services::{change::definition_of, summary::Reader, versions},
@@ -56,6 +56,8 @@ impl NodeCall for DeparturesCall {
         Ok(applier.departures())
     }
 }
+
+impl ChangeCall for DeparturesCall {}
 
 /// Commits the text that `edit` makes of a section's current one, if that is valid.
 pub(super) async fn edit_section(

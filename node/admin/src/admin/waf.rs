@@ -19,7 +19,7 @@ use starling_state::references;
 
 use super::{
     AdminState, Answer, Api, ApiError, JsonBody, Permit, audit,
-    calls::NodeCall,
+    calls::{ChangeCall, NodeCall},
     extract::{body_within, demand_type},
     levels::demand_level,
 };
@@ -50,6 +50,8 @@ impl NodeCall for SettleWaf {
         Ok(firewall.failures().into_iter().collect())
     }
 }
+
+impl ChangeCall for SettleWaf {}
 
 pub(super) async fn show(api: Api, permit: Permit) -> Answer<Json<WafReport>> {
     let (firewall, all) = (api.state.edge()?.firewall(), api.state.edge()?.current_services());
