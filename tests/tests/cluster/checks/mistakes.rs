@@ -93,12 +93,9 @@ async fn staging_undoes_each_mistake_of_a_service_without_visitors_and_doctor_na
     for [name, ..] in OF_SERVICES {
         let end = until(name, async || end_of(lon, name).await).await;
         assert!(end.starts_with("undone"), "{name}: {end}");
-        let has_said = |text| fra.stderr().lines().any(|line| line.contains(text) && line.contains(name));
+        let is_undo = |line: &str| line.contains("a staged change was undone") && line.contains(name);
         until("the PoP has left the change", async || {
-            // If the reply to its commit comes too late, the node says only that, and follows the log.
-            let has_left = has_said("a staged change was undone")
-                || (has_said("is not committed yet") && visit(fra, name, "/").await == 200);
-            has_left.then_some(()).ok_or_else(|| name.to_owned())
+            fra.stderr().lines().any(is_undo).then_some(()).ok_or_else(|| name.to_owned())
         })
         .await;
         assert_eq!(visit(fra, name, "/").await, 200, "{name}");

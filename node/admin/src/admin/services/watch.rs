@@ -65,6 +65,8 @@ struct Watched {
     rise: Option<(String, Outcomes)>,
     /// The ticks since the change should have ended.
     overdue_ticks: u32,
+    /// An end that this node has tried to commit, without learning whether it did.
+    uncertain_end: Option<StagedState>,
     /// Only the PoP's first node runs it.
     trial: Trial,
 }
@@ -98,6 +100,13 @@ impl AdminState {
             let (open, ended): (Vec<_>, Vec<_>) = StagedRecord::all(&catalog)
                 .filter(|record| record.is_at(&me.region, &me.pop))
                 .partition(|record| record.definition.is_some());
+            for record in &ended {
+                if watched.get(&record.id).is_some_and(|watched| watched.uncertain_end == Some(record.state))
+                {
+                    self.editor.settle(&record.name).await;
+                    self.announce_end(record, record.state, record.reason.as_deref().unwrap_or_default());
+                }
+            }
             watched.retain(|id, _| open.iter().any(|record| record.id == *id));
             if open.is_empty() {
                 if let Some(old) = ended.iter().find(|record| record.at.ms + ENDED_KEPT_MS < unix_ms())
@@ -120,12 +129,16 @@ impl AdminState {
                 for mut record in open {
                     let watched = watched.entry(record.id.clone()).or_default();
                     if let Some((state, reason)) = self.judge(&mut record, watched, &report, is_first).await {
+                        watched.uncertain_end = Some(state);
                         ends.push(self.end_by_itself(record, state, reason).boxed());
                     }
                 }
-                let ends = stream::iter(ends).buffer_unordered(ENDS_MAX).collect::<()>();
                 // The next tick finds what has not ended.
-                let _ = tokio::time::timeout(END_TIMEOUT, ends).await;
+                let ends =
+                    stream::iter(ends).buffer_unordered(ENDS_MAX).take_until(tokio::time::sleep(END_TIMEOUT));
+                for certain in ends.collect::<Vec<_>>().await.into_iter().flatten() {
+                    watched.entry(certain).or_default().uncertain_end = None;
+                }
             }
             tokio::time::sleep(TICK).await;
         }
@@ -284,21 +297,33 @@ impl AdminState {
         })
     }
 
-    async fn end_by_itself(&self, record: StagedRecord, state: StagedState, reason: String) {
-        let (name, detail) = (record.name.clone(), format!("on {}: {reason}", record.pop));
-        match self.end_staged(record, state, reason).await {
-            Ok(Some(_)) if state == StagedState::Undone => {
-                tracing::warn!(service = name, detail, "a staged change was undone");
-                self.audit.record_own("undoStagedChange", Some(&name), detail);
-            }
-            Ok(Some(_)) if state == StagedState::Promoted => {
-                tracing::info!(service = name, detail, "a staged change was promoted");
-                self.audit.record_own("promoteStagedChange", Some(&name), detail);
-            }
-            Ok(_) => {}
+    /// Returns the id of the change, unless the outcome is uncertain.
+    async fn end_by_itself(
+        &self,
+        record: StagedRecord,
+        state: StagedState,
+        reason: String,
+    ) -> Option<String> {
+        match self.end_staged(record.clone(), state, reason.clone()).await {
+            Ok(Some(_)) => self.announce_end(&record, state, &reason),
+            Ok(None) => {}
             Err(error) => {
-                tracing::warn!(service = name, %error, detail, "the end of a staged change is not committed yet")
+                let (service, detail) = (&record.name, format!("on {}: {reason}", record.pop));
+                tracing::warn!(service, %error, detail, "the end of a staged change is not committed yet");
+                return None;
             }
+        }
+        Some(record.id)
+    }
+
+    fn announce_end(&self, record: &StagedRecord, state: StagedState, reason: &str) {
+        let (service, detail) = (&record.name, format!("on {}: {reason}", record.pop));
+        if state == StagedState::Undone {
+            tracing::warn!(service, detail, "a staged change was undone");
+            self.audit.record_own("undoStagedChange", Some(service), detail);
+        } else if state == StagedState::Promoted {
+            tracing::info!(service, detail, "a staged change was promoted");
+            self.audit.record_own("promoteStagedChange", Some(service), detail);
         }
     }
 
