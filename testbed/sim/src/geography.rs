@@ -39,6 +39,11 @@ impl Geography {
         }
     }
 
+    /// The nodes that share each machine's core, while no incident starves it.
+    pub fn core_sharers(&self) -> u32 {
+        self.nodes_per_core.unwrap_or(1)
+    }
+
     pub fn round_trip_ms(&self, from: &Site, to: &Site) -> u64 {
         match (self.remoteness_ms.get(&from.pop), self.remoteness_ms.get(&to.pop)) {
             _ if from.pop == to.pop => 2,

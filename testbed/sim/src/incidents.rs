@@ -65,7 +65,7 @@ pub async fn happen(world: &'static World, incident: &Incident, began: Instant) 
             }
             machine.core_sharers.store(sharers, Relaxed);
             over.await;
-            machine.core_sharers.store(world.plan.geography.nodes_per_core.unwrap_or(1), Relaxed);
+            machine.core_sharers.store(world.plan.geography.core_sharers(), Relaxed);
             record_if_running_freely(world, number);
             if has_bad_links {
                 record(world, &[], |_| Fault::Heal);

@@ -62,7 +62,7 @@ impl World {
             key: Mutex::new(new_key()),
             disk: Disk { sync_ms: plan.geography.sync_ms, ..Disk::default() },
             clock_off_ms: 0.into(),
-            core_sharers: plan.geography.nodes_per_core.unwrap_or(1).into(),
+            core_sharers: plan.geography.core_sharers().into(),
             process: Mutex::default(),
         };
         let replayed = |(number, size): (usize, &usize)| {
@@ -108,7 +108,7 @@ impl World {
 
     /// Whether a fault gives this machine less of a core than the others have.
     pub fn is_starved(&self, number: usize) -> bool {
-        self.machines[number].core_sharers.load(Relaxed) != self.plan.geography.nodes_per_core.unwrap_or(1)
+        self.machines[number].core_sharers.load(Relaxed) != self.plan.geography.core_sharers()
     }
 
     /// The replayed PoP that has the address with this number.
