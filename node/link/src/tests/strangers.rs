@@ -190,12 +190,17 @@ async fn a_refused_node_reports_the_refusal() {
 #[tokio::test]
 async fn a_ticket_that_expires_ends_the_connection_at_the_next_request() {
     for carrier in BOTH {
+        let clock = starling_base::clock::Clock::start();
         let mut server = Node::start().await;
         server.serve();
         let keypair = Keypair::generate_ed25519();
         let id = NodeId::of(&keypair.public()).expect("ed25519");
         let lifetime_ms = 1_500;
-        let expires_ms = starling_base::clock::Clock::start().now_ms() + lifetime_ms;
+        // Time stands still for the first request, however long a busy machine takes. A blocking task keeps it from jumping.
+        tokio::time::pause();
+        let (_running, ended) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || ended.recv_timeout(SOON));
+        let expires_ms = clock.now_ms() + lifetime_ms;
         let ticket = issued(Claim { expires_ms, ..claim(id) }, &cluster());
         let (_hello, heard) = watch::channel(Arc::new(hello(ticket.clone(), 0)));
         let member = Identity { ticket, ..identity(keypair) };
@@ -203,6 +208,7 @@ async fn a_ticket_that_expires_ends_the_connection_at_the_next_request() {
         let ask =
             || async { link.ask(server.peer(carrier), &fetch("/1")).await?.answer().await.map(|a| a.head) };
         soon(ask()).await.expect("answered while it is valid");
+        tokio::time::resume();
         tokio::time::sleep(Duration::from_millis(lifetime_ms + 10)).await;
         let error = soon(ask()).await.expect_err("it has expired");
         assert!(
