@@ -9,7 +9,10 @@ await withPage(async (page) => {
   visitor.on('response', (response) => response.request().isNavigationRequest() && statuses.push(response.status()));
   for (const path of ['/first', '/second']) {
     await visitor.goto(given.site + path, { waitUntil: 'commit' });
-    await visitor.getByRole('heading', { name: 'Welcome' }).waitFor({ timeout: 60_000 });
+    await visitor
+      .getByRole('heading', { name: 'Welcome' })
+      .waitFor({ timeout: 60_000 })
+      .catch(async () => assert.fail(`${path} after ${statuses}: ${await visitor.locator('body').innerText()}`));
   }
   assert.deepEqual(statuses, [403, 200, 200]);
 
