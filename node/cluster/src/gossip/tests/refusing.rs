@@ -81,7 +81,8 @@ fn a_node_starts_with_an_expired_ticket_but_not_with_a_false_one() {
 fn a_node_is_expelled_when_its_ticket_expires() {
     let cluster = Cluster::new();
     let a = cluster.node("lon-1", "eu", "lon").started();
-    let soon = Clock::start().now_ms() + 3_000;
+    // Both nodes start and meet in this time. They have threads of their own, so no test can stop their clocks.
+    let soon = Clock::start().now_ms() + 15_000;
     let b = cluster.node_with(cluster.identity("lon-2", "eu", "lon", soon)).knowing(&a).started();
     a.waits_until_it_sees(&b, Status::Alive);
     a.waits_until_counted("a connection", |stats| stats.connections.get() > 0);
