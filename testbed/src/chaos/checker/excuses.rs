@@ -83,17 +83,16 @@ impl<'a> Timeline<'a> {
         let writer_fails = [Condition::Crashed, Condition::Paused, Condition::Stalled]
             .into_iter()
             .any(|condition| self.was(write.source, condition, on_its_way));
-        let joined_us = write.span.from_us.saturating_sub(JOIN_US).max(window.from_us);
+        // A purge would take as long: a new process has to find its peers, and one behind a firewall has to notice that.
+        let join_us = if self.was(node, Condition::Firewalled, on_its_way) { NOTICE_US } else { JOIN_US };
+        let joined_us = write.span.from_us.saturating_sub(join_us).max(window.from_us);
         // A node also forgets a notice when its process ends, or with its disk.
         let restarts = self.was(node, Condition::Away, Span { from_us: joined_us, to_us: request.to_us });
         // A notice enters a PoP through two relays, so it takes two unnoticed faults to stop it.
         let unnoticed =
             self.names.iter().filter(|other| self.fails_unnoticed(other, write.source, on_its_way));
-        // A purge at such a node would take as long: it has to find its peers, and one behind a firewall has to notice it.
-        let join_us = if self.was(node, Condition::Firewalled, on_its_way) { NOTICE_US } else { JOIN_US };
-        let lately =
-            Span { from_us: write.span.from_us.saturating_sub(join_us).max(window.from_us), ..on_its_way };
-        let writer_returns = self.was(write.source, Condition::Crashed, lately);
+        let writer_returns =
+            self.was(write.source, Condition::Crashed, Span { from_us: joined_us, ..on_its_way });
         restarts
             || writer_fails
             || writer_returns
