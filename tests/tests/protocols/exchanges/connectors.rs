@@ -13,10 +13,10 @@ use std::{
 
 use starling_tests::{Node, binary, starling, until};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_bidirectional},
     net::{TcpListener, TcpStream},
     process::{Child, Command},
-    sync::Mutex,
+    sync::{Mutex, OwnedMutexGuard},
     task::JoinSet,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -31,6 +31,8 @@ const RECORD_HEADER_BYTES: usize = 5;
 pub struct Connectors {
     /// By service.
     running: HashMap<String, Mutex<Vec<(Command, Child)>>>,
+    /// Nodes wait five seconds for a connector's next process. If all started at once on two cores, they would need longer.
+    turn_to_restart: Arc<Mutex<()>>,
     nameless: Arc<AtomicUsize>,
     _balancer: Option<AbortOnDropHandle<()>>,
 }
@@ -65,10 +67,10 @@ impl Connectors {
                 let mut command = Command::new(wrapper[0]);
                 command.args(&wrapper[1..]).arg(binary());
                 command
-                    .args(["connect", created.stdout.trim(), "--to", url, "--log-level=error"])
+                    .args(["connect", created.stdout.trim(), "--to", url, "--log-level=info"])
                     .args(&way_in);
                 command.env_remove("NO_PROXY").env_remove("no_proxy");
-                let child = command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+                let child = spawn(&mut command, None);
                 of_service.push((command, child));
                 count += 1.0;
             }
@@ -79,7 +81,7 @@ impl Connectors {
             if sessions == Some(count) { Ok(()) } else { Err(format!("{sessions:?}")) }
         })
         .await;
-        Self { running, nameless, _balancer: balancer }
+        Self { running, turn_to_restart: Arc::default(), nameless, _balancer: balancer }
     }
 
     /// The handshakes without the balancer's name. One that serves several sites would have sent them elsewhere.
@@ -91,12 +93,28 @@ impl Connectors {
     pub async fn restart(&self, origin: &Origin) {
         let Some(running) = self.running.get(&origin.service()) else { return };
         for (command, child) in running.lock().await.iter_mut() {
+            let turn = Arc::clone(&self.turn_to_restart).lock_owned().await;
             let pid = child.id().expect("it runs").to_string();
             assert!(Command::new("sh").args(["-c", "kill $0", &pid]).status().await.unwrap().success());
             child.wait().await.unwrap();
-            *child = command.spawn().unwrap();
+            *child = spawn(command, Some(turn));
         }
     }
+}
+
+/// Starts a connector, and passes its errors on. The turn ends when it has a session.
+fn spawn(command: &mut Command, mut turn: Option<OwnedMutexGuard<()>>) -> Child {
+    let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(child.stderr.take().expect("it is piped")).lines();
+    tokio::spawn(async move {
+        while let Ok(Some(line)) = lines.next_line().await {
+            turn.take_if(|_| line.contains(" connected "));
+            if !line.contains("INFO") && !line.contains("WARN") {
+                eprintln!("{line}");
+            }
+        }
+    });
+    child
 }
 
 /// It is a proxy that admits only the balancer's name, as Squid may, and the balancer behind it.
