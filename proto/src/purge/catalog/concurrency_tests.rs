@@ -110,6 +110,71 @@ fn an_old_disk_takes_back_no_entry_and_loses_none() {
     }
 }
 
+/// Adds an entry to the list, or a secret to the function.
+fn add(catalog: &mut Catalog, name: &str, unit: &str, writer: u64, ms: UnixMs) -> Change {
+    let value = match name {
+        "list/l" => Vec::from_iter(entries(catalog).into_iter().chain([unit.to_owned()])).join("\n"),
+        _ => {
+            let before = catalog.value("function", "f").unwrap_or(r#"{"secrets":{"first":""}}"#);
+            before.replace(r#""secrets":{"#, &format!(r#""secrets":{{"{unit}":"","#))
+        }
+    };
+    edit(catalog, name, Some(&value), writer, ms)
+}
+
+#[test]
+fn a_side_with_many_writers_hides_no_unit_of_the_others() {
+    for (name, writers) in ["list/l", "function/f"].into_iter().flat_map(|name| [5, 6, 60].map(|n| (name, n)))
+    {
+        let mut busy = Catalog::default();
+        add(&mut busy, name, "common", 100, 1);
+        let (mut one, mut other) = (busy.clone(), busy.clone());
+        add(&mut one, name, "one", 101, 2);
+        add(&mut other, name, "other", 102, 3);
+        for writer in 1..=writers {
+            add(&mut busy, name, &format!("busy{writer}"), writer, 10 + writer);
+        }
+        // Both merges get the same time.
+        meet(&mut one, &mut busy.clone());
+        meet(&mut other, &mut busy);
+        meet(&mut one, &mut other);
+        let (kind, key) = kinds::split(name);
+        let merged = one.value(kind, key).unwrap();
+        assert!(["common", "one", "other", "busy1"].iter().all(|unit| merged.contains(unit)), "{merged}");
+        assert_eq!(one.conflicts(), []);
+    }
+}
+
+#[test]
+fn a_lineage_that_has_no_room_for_a_dot_brings_back_no_removed_entry() {
+    let mut mesh = Catalog::default();
+    edit(&mut mesh, "list/l", Some("a\nremoved\n"), 1, 1);
+    let away = mesh.clone();
+    for writer in 2..200 {
+        edit(&mut mesh, "list/l", Some("a\n"), writer, writer);
+        meet(&mut mesh, &mut away.clone());
+        assert_eq!(
+            mesh.version("list", "l").map(|at| (at.ms, at.count)),
+            Some((writer, 0)),
+            "it needs no merge"
+        );
+    }
+    assert!(mesh.value("list", "l").unwrap().len() < 1_000);
+}
+
+#[test]
+fn an_earlier_release_may_leave_the_older_dots_out() {
+    let mut mesh = Catalog::default();
+    edit(&mut mesh, "list/l", Some("a\nremoved\n"), 1, 1);
+    let mut away = mesh.clone();
+    (2..8).for_each(|writer| drop(edit(&mut mesh, "list/l", Some("a\n"), writer, writer)));
+    assert_eq!(mesh.value("list", "l"), Some("a\n@dots 000001.1 older - 000002.2 000001.1\n"));
+    let at = mesh.version("list", "l").unwrap();
+    apply(&mut away, &Item::new("list", "l", at, Some("a\n@dots 000001.1\n".to_owned())).into());
+    edit(&mut away, "list/l", Some("a\n"), 8, 8);
+    assert_eq!(away.value("list", "l"), Some("a\n@dots 000001.1 older 000003.3 000003.3\n"));
+}
+
 #[test]
 fn a_restore_reports_what_it_replaces_unknowingly() {
     let (mut mesh, mut saved) = (Catalog::default(), Catalog::default());
@@ -199,13 +264,22 @@ fn a_kind_comes_after_those_that_it_names() {
 }
 
 proptest! {
-    /// Four nodes add and remove entries, and get each other's changes in any order, by logs or by merges.
+    /// Four nodes add and remove entries, and get each other's changes in any order, by logs or by merges. If the list never
+    /// becomes empty, each of them has many writers.
     #[test]
-    fn every_addition_and_removal_holds(steps in prop::collection::vec((0..4_usize, 0..4_u8, 0..64_usize), 0..40)) {
+    fn every_addition_and_removal_holds(
+        steps in prop::collection::vec((0..4_usize, 0..4_u8, 0..64_usize), 0..40),
+        has_many_writers: bool,
+    ) {
         let (mut nodes, mut log, mut wanted) = (vec![Catalog::default(); 4], Vec::new(), BTreeSet::new());
+        if has_many_writers {
+            wanted.insert("stays".to_owned());
+            edit(&mut nodes[0], "list/l", Some("stays"), 1, 0);
+            nodes = vec![nodes[0].clone(); 4];
+        }
         for ((node, action, choice), step) in steps.into_iter().zip(1..) {
             let mut own = entries(&nodes[node]);
-            match (action, own.iter().cycle().nth(choice).cloned()) {
+            match (action, own.iter().filter(|entry| *entry != "stays").cycle().nth(choice).cloned()) {
                 (0, _) => {
                     let theirs = Vec::from_iter(nodes[choice % 4].encoded());
                     nodes[node].merge(&theirs);
@@ -219,7 +293,8 @@ proptest! {
                 _ => [&mut own, &mut wanted].map(|set| set.insert(format!("e{step}"))),
             };
             let (value, skewed_ms) = (Vec::from_iter(own).join("\n"), step + 5 * node as u64);
-            log.push(edit(&mut nodes[node], "list/l", Some(&value), node as u64 + 1, skewed_ms));
+            let writer = 1 + node + if has_many_writers { 4 * (choice % 8) } else { 0 };
+            log.push(edit(&mut nodes[node], "list/l", Some(&value), writer as u64, skewed_ms));
         }
         for node in &mut nodes {
             log.iter().for_each(|change| apply(node, change));

@@ -40,8 +40,7 @@ impl Catalog {
             let is_open = |now: &Item| match lost.value {
                 None => now.value().is_some(),
                 Some(value) => {
-                    value != hash(&now.value())
-                        && !Lineage::through(now.at()).includes(&Lineage::through(lost.at))
+                    value != hash(&now.value()) && !now.lineage().includes(&Lineage::through(lost.at, None))
                 }
             };
             self.item(lost.kind, lost.key).is_some_and(is_open)
@@ -69,10 +68,13 @@ impl<'a> Conflict<'a> {
 
 /// Returns the merge of two versions, or none if the later one stands as it is. It adds their conflicts to `lost`.
 pub(super) fn reconcile(earlier: &Item, later: &Item, lost: &mut Vec<Item>) -> Option<Item> {
-    let (own, unit) = (Lineage::of(later.at())?, kinds::of(later.kind()).unit);
-    let other = Lineage::through(earlier.at());
+    let unit = kinds::of(later.kind()).unit;
     // Nothing says what a plain change knew, so it is taken to have known all.
-    if unit == Unit::Latest || own.includes(&other) || own.root().is_some_and(|root| !other.knows(root)) {
+    if unit == Unit::Latest || Lineage::of(later.at()).is_none() {
+        return None;
+    }
+    let (own, other) = (later.lineage(), earlier.lineage());
+    if own.includes(&other) || own.root().is_some_and(|root| !other.knows(root)) {
         return None;
     }
     let conflict = |part: &str, value: String| {
@@ -97,6 +99,7 @@ pub(super) fn reconcile(earlier: &Item, later: &Item, lost: &mut Vec<Item>) -> O
     );
     lost.extend(both.into_iter().map(|name| conflict(name, String::new())));
     // The time is after both, so that earlier releases take the merge too.
-    let at = own.join(&other).attach(later.at().next(later.at().node, 0));
-    Some(Item::new(later.kind(), later.name(), at, units.render(unit)))
+    let lineage = own.join(&other);
+    let at = lineage.attach(later.at().next(later.at().node, 0));
+    Some(Item::new(later.kind(), later.name(), at, units.render(unit, &lineage)))
 }

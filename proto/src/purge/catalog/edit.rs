@@ -44,13 +44,14 @@ impl Catalog {
         let is_repeated =
             |lost: &Conflict<'_>| (lost.kind, lost.key) == (kind, key) && lost.value == Some(hash(&value));
         let repeated = self.records(CONFLICT.name).filter_map(Conflict::of).filter(is_repeated);
-        let known = repeated.map(|lost| lost.at).chain(service).chain(self.version(kind, key));
-        let known = known.fold(Lineage::default(), |all, at| all.join(&Lineage::through(at)));
+        let replaced = self.item(kind, key).map(Item::lineage).unwrap_or_default();
+        let known = repeated.map(|lost| lost.at).chain(service);
+        let known = known.fold(replaced, |all, at| all.join(&Lineage::through(at, None)));
         let Some((lineage, dot)) = known.next(writer) else { return Item::new(kind, key, at, value).into() };
         let unit = kinds::of(kind).unit;
         let marked = Units::parse(unit, value.as_deref()).map(|mut units| {
             units.mark(&Units::parse(unit, self.value(kind, key)).unwrap_or_default(), dot);
-            units.render(unit)
+            units.render(unit, &lineage)
         });
         Item::new(kind, key, lineage.attach(at), marked.unwrap_or(value)).into()
     }
@@ -92,7 +93,7 @@ impl Catalog {
         let Some((kind, key, at)) = change.target() else { return Ok(()) };
         let known = self.tables.get(kind).and_then(|table| table.remembered(key));
         let Some((own, known)) = Lineage::of(at).zip(known) else { return Ok(()) };
-        let current = Lineage::through(known.at());
+        let current = Lineage::through(known.at(), None);
         let is_admitted = match at > known.at() {
             true => own.includes(&current),
             // Another region has committed it already, and its response was lost.

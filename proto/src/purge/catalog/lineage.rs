@@ -1,8 +1,10 @@
-//! Which earlier changes of its record a change knew: a version vector of the last five writers.
+//! Which earlier changes of its record a change knew: a version vector of the last writers.
 //!
 //! It takes the place of the node id in the change's [`Hlc`]. Earlier releases use those 32 bytes only to break ties, so they
 //! store, relay and back up the lineage of every service, record and deletion. The bytes are five dots, the newest first, and
 //! [`MARK`]. A dot is a writer and a generation of three bytes each. A time without a lineage is *plain*.
+//!
+//! A value that merges in [units](super::units) has many writers, as a list of bans has, and holds the [`Older`] dots itself.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +12,9 @@ use super::Hlc;
 use crate::NodeId;
 use crate::codec::hash;
 
-const DOTS_MAX: usize = 5;
+const DOTS_IN_TIME: usize = 5;
+/// With the older dots, which take about ten bytes each.
+const DOTS_MAX: usize = 64;
 const MARK: [u8; 2] = *b"L1";
 const NUMBER_MAX: u32 = (1 << 24) - 1;
 
@@ -25,9 +29,20 @@ pub(super) struct Dot {
     pub writer: Writer,
 }
 
-/// The last dot of each writer, the newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lineage(Vec<Dot>);
+pub(super) struct Lineage {
+    /// The last dot of each writer, the newest first.
+    dots: Vec<Dot>,
+    /// The dots before this one had no room. They are all taken to be known.
+    floor: Option<Dot>,
+}
+
+/// The part of a lineage that has no room in a time.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Older {
+    pub dots: Vec<Dot>,
+    pub floor: Option<Dot>,
+}
 
 impl Writer {
     pub fn new(random: u64) -> Self {
@@ -51,17 +66,28 @@ impl Lineage {
         let dot = |bytes: &[u8]| Dot { writer: Writer(number(bytes)), generation: number(&bytes[3..]) };
         let dots = at.node.as_bytes().strip_suffix(&MARK)?.chunks(6).map(dot);
         let dots: Vec<_> = dots.take_while(|dot| dot.writer.0 != 0).collect();
-        (!dots.is_empty() && dots.is_sorted_by(|one, next| one > next)).then_some(Self(dots))
+        let floor = dots.get(DOTS_IN_TIME - 1).copied();
+        (!dots.is_empty() && dots.is_sorted_by(|one, next| one > next)).then_some(Self { dots, floor })
     }
 
-    /// What a change knows if it begins from the one at this time.
-    pub fn through(at: Hlc) -> Self {
-        Self::of(at).unwrap_or_else(|| Self(vec![Dot { generation: 0, writer: Writer::new(hash(&at)) }]))
+    /// What a change knows if it begins from the one at this time, whose value may hold the `older` dots.
+    pub fn through(at: Hlc, older: Option<Older>) -> Self {
+        let Some(newest) = Self::of(at) else {
+            return Self::only(Dot { generation: 0, writer: Writer::new(hash(&at)) });
+        };
+        match older.filter(|_| newest.floor.is_some()) {
+            Some(Older { dots, floor }) => Self { floor, ..newest }.join(&Self { dots, floor }),
+            None => newest,
+        }
+    }
+
+    fn only(dot: Dot) -> Self {
+        Self { dots: vec![dot], floor: None }
     }
 
     pub fn attach(&self, at: Hlc) -> Hlc {
         let mut bytes = [0; 32];
-        for (dot, place) in self.0.iter().zip(bytes.chunks_mut(6)) {
+        for (dot, place) in self.dots.iter().zip(bytes.as_chunks_mut::<6>().0) {
             place[..3].copy_from_slice(&dot.writer.0.to_be_bytes()[1..]);
             place[3..].copy_from_slice(&dot.generation.to_be_bytes()[1..]);
         }
@@ -69,44 +95,52 @@ impl Lineage {
         Hlc { node: NodeId::from_bytes(bytes), ..at }
     }
 
+    /// None if a time has room to spare.
+    pub fn older(&self) -> Option<Older> {
+        Some(Older { dots: self.dots.get(DOTS_IN_TIME..)?.to_vec(), floor: self.floor })
+    }
+
     /// Adds a change. None if the generations are used up: a plain change then starts them again.
     pub fn next(&self, writer: Writer) -> Option<(Self, Dot)> {
-        let dot = Dot { generation: self.0.first().map_or(0, |last| last.generation) + 1, writer };
-        (dot.generation <= NUMBER_MAX).then(|| (self.join(&Self(vec![dot])), dot))
+        let dot = Dot { generation: self.newest().map_or(0, |last| last.generation) + 1, writer };
+        (dot.generation <= NUMBER_MAX).then(|| (self.join(&Self::only(dot)), dot))
     }
 
     pub fn join(&self, other: &Self) -> Self {
-        let (all, mut writers) = (BTreeSet::from_iter(self.0.iter().chain(&other.0)), BTreeSet::new());
-        Self(all.into_iter().rev().filter(|dot| writers.insert(dot.writer)).take(DOTS_MAX).copied().collect())
+        let (all, mut writers) = (BTreeSet::from_iter(self.dots.iter().chain(&other.dots)), BTreeSet::new());
+        let mut dots =
+            Vec::from_iter(all.into_iter().rev().filter(|dot| writers.insert(dot.writer)).copied());
+        let last_kept = (dots.len() > DOTS_MAX).then(|| dots[DOTS_MAX - 1]);
+        dots.truncate(DOTS_MAX);
+        Self { dots, floor: last_kept.max(self.floor).max(other.floor) }
     }
 
     pub fn includes(&self, other: &Self) -> bool {
-        other.0.iter().all(|dot| self.knows(*dot))
+        other.dots.iter().all(|dot| self.knows(*dot))
     }
 
-    /// A full lineage is taken to know what precedes all of its dots.
     pub fn knows(&self, dot: Dot) -> bool {
-        self.lists(dot) || self.0.get(DOTS_MAX - 1).is_some_and(|oldest| dot < *oldest)
+        self.lists(dot) || self.floor.is_some_and(|floor| dot < floor)
     }
 
     pub fn lists(&self, dot: Dot) -> bool {
-        self.0.iter().any(|own| own.writer == dot.writer && own.generation >= dot.generation)
+        self.dots.iter().any(|own| own.writer == dot.writer && own.generation >= dot.generation)
     }
 
     pub fn newest(&self) -> Option<Dot> {
-        self.0.first().copied()
+        self.dots.first().copied()
     }
 
     /// The plain change from which it began.
     pub fn root(&self) -> Option<Dot> {
-        self.0.last().copied().filter(|dot| dot.generation == 0)
+        self.dots.last().copied().filter(|dot| dot.generation == 0)
     }
 
     pub fn may_have_root(&self) -> bool {
-        self.root().is_some() || self.0.len() == DOTS_MAX
+        self.root().is_some() || self.floor.is_some()
     }
 
     pub fn writers(&self) -> impl Iterator<Item = Writer> {
-        self.0.iter().filter(|dot| dot.generation > 0).map(|dot| dot.writer)
+        self.dots.iter().filter(|dot| dot.generation > 0).map(|dot| dot.writer)
     }
 }

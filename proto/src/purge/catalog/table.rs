@@ -10,6 +10,7 @@ use super::{
     conflict::reconcile,
     horizon::Horizon,
     lineage::{Lineage, Writer},
+    units::older_dots,
 };
 use crate::{CowMap, UnixMs, codec::hash, purge::kinds};
 
@@ -108,7 +109,15 @@ impl Item {
         member.into_iter().chain(author).map(Writer::of_node)
     }
 
-    /// The writers in its lineage.
+    /// What a change knows if it begins from this one.
+    pub fn lineage(&self) -> Lineage {
+        Lineage::through(
+            self.at(),
+            self.value().and_then(|value| older_dots(kinds::of(self.kind()).unit, value)),
+        )
+    }
+
+    /// The writers in its time.
     pub fn writers(&self) -> Vec<Writer> {
         Lineage::of(self.at()).unwrap_or_default().writers().collect()
     }
@@ -182,8 +191,10 @@ impl Table {
         for item in items {
             // Two epochs of a log can give one generation of a bucket two values. All nodes must choose the same.
             let wins_tie = |known: &Arc<Item>| item.rank(known).is_eq() && item.parts() > known.parts();
-            if self.items.get(item.name()).is_some_and(wins_tie) {
-                self.insert(item);
+            if let Some(known) = self.items.get(item.name()).filter(|known| wins_tie(known)) {
+                // Two merges have one time if they differ only in their older dots.
+                let next = reconcile(known, &item, lost).unwrap_or(item);
+                self.insert(next);
                 is_new = true;
             } else {
                 is_new |= self.set(item, lost);

@@ -3,14 +3,18 @@
 //! Each unit has the dot of the change that set it. If only one of two versions has a unit, the other has either removed it
 //! or never known its dot. The value lists the dots in the order of its units, as runs of `WRITER.GENERATION*COUNT`, where
 //! earlier releases skip them: in a last line `@dots …`, or in the member `dots`.
+//!
+//! The older dots of the value's lineage follow as `older FLOOR DOT…`, which earlier releases take for the runs of no unit. They
+//! leave them out when they change the value, and the lineage is then what the time holds.
 
 use std::collections::BTreeMap;
 
-use super::lineage::{Dot, Writer};
+use super::lineage::{Dot, Lineage, Older, Writer};
 use crate::purge::kinds::Unit;
 
 const DOTS_LINE: &str = "@dots ";
 const DOTS_MEMBER: &str = "\"dots\"";
+const OLDER: &str = " older ";
 
 /// The content and the dot of each unit, by name. A unit from a plain change has no dot.
 #[derive(Default)]
@@ -50,13 +54,18 @@ impl<'a> Units<'a> {
         Some(Self(units.into_iter().map(|(name, text)| (name, (text, dots.next().flatten()))).collect()))
     }
 
-    pub fn render(&self, unit: Unit) -> Option<String> {
+    pub fn render(&self, unit: Unit, lineage: &Lineage) -> Option<String> {
         let mut units = Vec::from_iter(self.0.iter().map(|(name, (text, dot))| (text.as_str(), *dot, *name)));
         if unit == Unit::Lines {
             units.sort_unstable();
         }
         let runs = units.chunk_by(|one, next| one.1 == next.1).map(|run| render_run(run[0].1, run.len()));
-        let dots = Vec::from_iter(runs).join(" ");
+        let mut dots = Vec::from_iter(runs).join(" ");
+        let older = lineage.older();
+        if let Some(Older { dots: older, floor }) = &older {
+            let words = [*floor].into_iter().chain(older.iter().copied().map(Some));
+            dots.extend([OLDER, &Vec::from_iter(words.map(|dot| render_run(dot, 1))).join(" ")]);
+        }
         if let Unit::Members(map) = unit {
             let ((rest, ..), named) = units.split_first()?;
             let named =
@@ -71,7 +80,7 @@ impl<'a> Units<'a> {
             text.extend([line, "\n"]);
         }
         // A removal from a plain value must not make it longer.
-        if units.iter().any(|(_, dot, _)| dot.is_some()) {
+        if units.iter().any(|(_, dot, _)| dot.is_some() || older.is_some()) {
             text.extend([DOTS_LINE, &dots, "\n"]);
         }
         (!text.is_empty()).then_some(text)
@@ -103,15 +112,27 @@ impl<'a> Units<'a> {
     }
 }
 
+/// The older dots of a value's lineage. It parses no units, since every change of a long list asks for them.
+pub(super) fn older_dots(unit: Unit, value: &str) -> Option<Older> {
+    let dots = match unit {
+        Unit::Latest | Unit::Whole => return None,
+        Unit::Lines => value.lines().next_back()?.strip_prefix(DOTS_LINE)?,
+        Unit::Members(_) => {
+            members(value)?.into_iter().find(|(name, _)| *name == DOTS_MEMBER)?.1.trim_matches('"')
+        }
+    };
+    let mut words = dots.split_once(OLDER)?.1.split(' ').map(parse_dot);
+    Some(Older { floor: words.next()?, dots: words.flatten().collect() })
+}
+
 fn parse_run(run: &str) -> impl Iterator<Item = Option<Dot>> + use<> {
     let (dot, count) = run.split_once('*').unwrap_or((run, "1"));
-    let dot = dot.split_once('.').and_then(|(writer, generation)| {
-        Some(Dot {
-            writer: Writer(u32::from_str_radix(writer, 16).ok()?),
-            generation: generation.parse().ok()?,
-        })
-    });
-    std::iter::repeat_n(dot, count.parse().unwrap_or(1))
+    std::iter::repeat_n(parse_dot(dot), count.parse().unwrap_or(1))
+}
+
+fn parse_dot(word: &str) -> Option<Dot> {
+    let (writer, generation) = word.split_once('.')?;
+    Some(Dot { writer: Writer(u32::from_str_radix(writer, 16).ok()?), generation: generation.parse().ok()? })
 }
 
 fn render_run(dot: Option<Dot>, count: usize) -> String {
