@@ -84,15 +84,17 @@ impl<'a> Timeline<'a> {
             .into_iter()
             .any(|condition| self.was(write.source, condition, on_its_way));
         // A purge would take as long: a new process has to find its peers, and one behind a firewall has to notice that.
-        let join_us = if self.was(node, Condition::Firewalled, on_its_way) { NOTICE_US } else { JOIN_US };
+        let is_firewalled = self.was(node, Condition::Firewalled, on_its_way);
+        let join_us = if is_firewalled { NOTICE_US } else { JOIN_US };
         let joined_us = write.span.from_us.saturating_sub(join_us).max(window.from_us);
         // A node also forgets a notice when its process ends, or with its disk.
         let restarts = self.was(node, Condition::Away, Span { from_us: joined_us, to_us: request.to_us });
         // A notice enters a PoP through two relays, so it takes two unnoticed faults to stop it.
         let unnoticed =
             self.names.iter().filter(|other| self.fails_unnoticed(other, write.source, on_its_way));
-        let writer_returns =
-            self.was(write.source, Condition::Crashed, Span { from_us: joined_us, ..on_its_way });
+        // A node behind a firewall pulls from a new process only when it has noticed that this one cannot call it either.
+        let absence = if is_firewalled { Condition::Away } else { Condition::Crashed };
+        let writer_returns = self.was(write.source, absence, Span { from_us: joined_us, ..on_its_way });
         restarts
             || writer_fails
             || writer_returns
