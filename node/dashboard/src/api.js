@@ -31,8 +31,8 @@ const refusal = ({ status }, answer) =>
 /** A string or a Blob is sent as `type`, any other body as JSON. An error has a `status` if the node answered. */
 export async function request(method, path, body, options = {}) {
   const { type = 'application/json', isChange = method !== 'GET', etag } = options;
-  // The response to a change may wait until a node that has crashed counts as dead.
-  const timeout = options.timeout ?? (isChange ? 90_000 : 30_000);
+  // After a change the node waits up to two minutes for the others, and then names those that are still busy.
+  const timeout = options.timeout ?? (isChange ? 150_000 : 30_000);
   const headers = headersFor(body === undefined ? undefined : type);
   if (etag) headers.set('if-match', `"${etag}"`);
   const content = typeof body === 'string' || body instanceof Blob ? body : JSON.stringify(body);

@@ -133,10 +133,7 @@ export function Waf({ mesh, site }) {
 
 function Upload({ onClose }) {
   const upload = ({ name, archive }) =>
-    request('PUT', `v1/waf/rules/${encodeURIComponent(name.trim())}`, archive, {
-      type: 'application/gzip',
-      timeout: 90_000,
-    });
+    request('PUT', `v1/waf/rules/${encodeURIComponent(name.trim())}`, archive, { type: 'application/gzip' });
   return (
     <Dialog
       title="Upload a rule set"
