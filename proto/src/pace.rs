@@ -21,6 +21,8 @@ pub enum Timer {
     RelayedPush,
     /// What a request for a receipt gets beyond the time that it waits at the leader, to which it may be forwarded.
     Receipt,
+    /// How long a new process awaits the nodes that it has never heard. Its greetings take three round trips, of unknown length.
+    FirstContact,
     /// After this time a notice of a write also takes a detour.
     LateNotice,
     /// The pause between two checks whether peers can call this node.
@@ -56,6 +58,7 @@ impl Timer {
             Self::Catalog => (30_000, 2, 0, 0),
             Self::RelayedPush => (500, 0, 0, 0),
             Self::Receipt => (500, 2, 0, 0),
+            Self::FirstContact => (3_000, 0, 0, 0),
             Self::LateNotice => (250, 1, 0, 0),
             Self::ReachCheck => (2_000, 0, 0, 0),
             Self::ReachAnswer => (5_000, 2, 0, 0),

@@ -57,6 +57,7 @@ pub enum InjectedBug {
     FarLeadersStay,
     DeposedLeadersDeclareLoss,
     HandshakesAreNotRationed,
+    UnheardNodesAreDead,
 }
 
 /// Code that few runs reach. A simulation counts them, since it proves nothing about code that it misses.

@@ -62,6 +62,7 @@ const BUGS: &[InjectedBug] = &[
     InjectedBug::FarLeadersStay,
     InjectedBug::DeposedLeadersDeclareLoss,
     InjectedBug::HandshakesAreNotRationed,
+    InjectedBug::UnheardNodesAreDead,
 ];
 /// A run that takes longer for each of its nodes is in a loop in which no simulated time passes.
 const REAL_TIME_MAX: Duration = Duration::from_secs(60);

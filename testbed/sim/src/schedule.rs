@@ -29,6 +29,9 @@ pub enum Line {
         /// The round trip to a common centre, through which all packets between PoPs travel.
         #[arg(long)]
         remoteness_ms: Option<u64>,
+        /// Its nodes keep no log.
+        #[arg(long)]
+        pure_caches: bool,
     },
     /// Declare what holds throughout the run.
     Mesh {
@@ -164,14 +167,14 @@ impl Schedule {
         let (mut sites, mut geography, mut limits) = (Vec::new(), Geography::default(), Limits::default());
         for (_, line) in &self.0 {
             match line {
-                Line::Pop { region, pop, nodes, remoteness_ms } => {
+                Line::Pop { region, pop, nodes, remoteness_ms, pure_caches } => {
                     let region =
                         REGIONS.into_iter().find(|known| known == region).expect("the parser has checked it");
                     let site = |number| Site {
                         name: format!("{pop}-{number}"),
                         region,
                         pop: pop.clone(),
-                        is_durable: true,
+                        is_durable: !pure_caches,
                     };
                     sites.extend((1..=*nodes).map(site));
                     geography.remoteness_ms.extend(remoteness_ms.map(|ms| (pop.clone(), ms)));

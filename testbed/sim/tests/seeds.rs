@@ -34,6 +34,14 @@ fn each_written_schedule_holds() {
 }
 
 #[test]
+fn a_new_process_must_await_the_nodes_that_it_has_never_heard() {
+    let (has_passed, output) = simulate(
+        "--seeds 8 --jobs 1 --schedule schedules/region-returns-far-from-a-node.txt --bug UnheardNodesAreDead",
+    );
+    assert!(!has_passed && output.contains("has reached only"), "{output}");
+}
+
+#[test]
 fn a_schedule_fails_at_the_line_that_does_not_hold() {
     let file = format!("{}/wrong-schedule.txt", env!("CARGO_TARGET_TMPDIR"));
     std::fs::write(&file, "pop eu lon 3\nsettle\nkill lon-1+lon-2\npurge lon-3\n").expect("it is written");

@@ -6,7 +6,7 @@ use starling_base::simulation::{InjectedBug, has_bug};
 use starling_link::{Caller, Peer, rpc};
 use starling_proto::{
     NodeId,
-    members::View,
+    members::{Status, View},
     pace::Timer,
     purge::{EntryId, Region},
     wire::{PopReceipt, Receipt, Reply},
@@ -240,16 +240,26 @@ impl AckTracker {
         }
     }
 
-    /// The nodes that a receipt omits although this node cannot tell whether they run. Until it has caught up, it takes all whom it
-    /// has not heard yet for dead, and after it has left it hears of nobody's return (guarantee P19).
+    /// The nodes that a receipt omits although this node cannot tell whether they run (guarantee P19). It takes all whom it has not
+    /// heard yet for dead, and it may catch up with its neighbours before a far node has answered. After it has left, it hears of
+    /// nobody's return.
     fn unheard(&self, receipt: &Receipt) -> Vec<NodeId> {
-        let parts = &self.0.parts.replicator.0.parts;
-        if parts.trust.is_caught_up() || has_bug(InjectedBug::TrustsBeforeEntering) {
+        let replicator = &self.0.parts.replicator;
+        let parts = &replicator.0.parts;
+        let mut unheard = if !parts.trust.is_caught_up() && !has_bug(InjectedBug::TrustsBeforeEntering) {
+            Vec::from_iter(parts.roster.borrow().nodes.keys().copied())
+        } else if replicator.awaits_first_contact() && !has_bug(InjectedBug::UnheardNodesAreDead) {
+            let view = Arc::clone(&parts.view.borrow());
+            let absent = view.members.absent();
+            let never_heard =
+                absent.filter(|(_, member)| member.status == Status::Dead && member.heard_ms == 0);
+            never_heard.map(|(node, _)| *node).collect()
+        } else {
             return Vec::new();
-        }
+        };
         let named = named(receipt);
-        let roster = Arc::clone(&parts.roster.borrow());
-        roster.nodes.keys().copied().filter(|node| !named.contains(node)).collect()
+        unheard.retain(|node| !named.contains(node));
+        unheard
     }
 
     /// Local state overrides the leader's report about this node.
@@ -278,8 +288,6 @@ fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
 
 #[cfg(test)]
 mod tests {
-    use starling_proto::members::Status;
-
     use super::*;
     use crate::purges::tests::{node, view};
 

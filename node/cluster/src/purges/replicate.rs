@@ -56,7 +56,7 @@ const LOGS_MAX: usize = 2_048;
 /// The limit of queued position reports. Peers repeat dropped ones.
 const REPORTS_MAX: usize = 4_096;
 /// A member that starts looks for its peers this long, before it serves what it last knew. Its disk may be an old one.
-const SEEK_PEERS_MS: u64 = 10_000;
+const SEEK_PEERS: Duration = Duration::from_secs(10);
 
 /// Earlier releases mark a log that they ignore with this position in [`Call::Missing`].
 const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
@@ -88,8 +88,8 @@ pub(super) struct Inner {
     /// Whether the receipts of all regions wait for this run of the node, or it has given up making sure.
     has_entered: AtomicBool,
     was_caught_up: AtomicBool,
-    /// The end of the search for peers, by [`Clock::up_ms`]. It begins with [`Replicator::run`], since opening a disk can take long.
-    seeks_until_ms: AtomicU64,
+    /// When the search for peers began, by [`Clock::up_ms`]. It begins with [`Replicator::run`], since opening a disk can take long.
+    seeks_since_ms: AtomicU64,
     replica: Mutex<Replica>,
     report: mpsc::Sender<Input>,
     start: Mutex<Option<Start>>,
@@ -128,7 +128,7 @@ impl Replicator {
             own,
             has_entered: AtomicBool::new(has_bug(InjectedBug::TrustsBeforeEntering)),
             was_caught_up: AtomicBool::new(false),
-            seeks_until_ms: AtomicU64::new(u64::MAX),
+            seeks_since_ms: AtomicU64::new(u64::MAX),
             replica,
             report,
             start: Mutex::new(Some(Start { reports, catalog })),
@@ -155,7 +155,7 @@ impl Replicator {
     pub(super) async fn run(self, mut status: watch::Receiver<GroupStatus>, stop: CancellationToken) {
         let Some(Start { mut reports, catalog }) = self.0.start.lock().take() else { return };
         let parts = &self.0.parts;
-        self.0.seeks_until_ms.store(parts.clock.up_ms() + SEEK_PEERS_MS, Relaxed);
+        self.0.seeks_since_ms.store(parts.clock.up_ms(), Relaxed);
         let (mut stamps, mut view) = (parts.store.stamps(), parts.view.clone());
         let (mut catalogs, mut catalog) = (parts.store.catalog(), catalog);
         self.publish_shields(&catalog);
@@ -219,8 +219,17 @@ impl Replicator {
         }
     }
 
+    fn time_seeking(&self) -> Duration {
+        Duration::from_millis(self.0.parts.clock.up_ms().saturating_sub(self.0.seeks_since_ms.load(Relaxed)))
+    }
+
     fn has_sought_peers(&self) -> bool {
-        self.0.parts.clock.up_ms() >= self.0.seeks_until_ms.load(Relaxed)
+        self.time_seeking() >= SEEK_PEERS
+    }
+
+    /// Whether a node that runs may have had no time to answer this process.
+    pub(super) fn awaits_first_contact(&self) -> bool {
+        self.time_seeking() < self.0.parts.link.pace(None).of(Timer::FirstContact)
     }
 
     pub(super) fn has_entered(&self) -> bool {
