@@ -275,7 +275,7 @@ impl Inner {
     }
 
     async fn connection(
-        &self,
+        self: &Arc<Self>,
         outbound: &OutboundRequest<'_>,
         may_be_stale: bool,
     ) -> Result<(Framed, bool), AskErrorKind> {

@@ -9,6 +9,9 @@
 //! A body is read at its client's pace, and unread data also counts against the connection (RFC 9000 section 4.1). A
 //! connection's window therefore covers all of its streams' windows. A stalled reader blocks no other stream, and
 //! memory stays bounded.
+//!
+//! The handshake for calls goes on when its callers give up. A starved node would otherwise spend its whole budget on handshakes
+//! that each last longer than one heartbeat, and never get a connection.
 
 use std::{
     net::SocketAddr,
@@ -18,9 +21,10 @@ use std::{
 
 use parking_lot::Mutex;
 use quinn::{Connection, ConnectionError};
+use starling_base::channels::seen;
 use starling_proto::wire::{self, Message};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch},
     time::timeout,
 };
 
@@ -124,11 +128,14 @@ struct Shared {
     /// One for each stream.
     places: Arc<Semaphore>,
     open: Mutex<Option<Open>>,
-    /// Held while dialling. It stores the last failure for the tasks that waited.
-    dialling: tokio::sync::Mutex<Option<(Instant, AskErrorKind)>>,
+    /// Held while dialling.
+    dialling: Arc<tokio::sync::Mutex<LastFailure>>,
     /// The address that the latest caller without a connection has named.
     wanted: watch::Sender<Option<SocketAddr>>,
 }
+
+/// It is kept for the tasks that waited for that dial.
+type LastFailure = Option<(Instant, AskErrorKind)>;
 
 struct Open {
     connection: Connection,
@@ -142,7 +149,7 @@ impl Shared {
             window,
             places: Arc::new(Semaphore::new(window.streams_max)),
             open: Mutex::default(),
-            dialling: tokio::sync::Mutex::default(),
+            dialling: Arc::default(),
             wanted: watch::Sender::default(),
         }
     }
@@ -180,7 +187,7 @@ impl Shared {
 impl Inner {
     /// Opens a stream for one request. Also returns whether the connection is new.
     pub(super) async fn quic_stream(
-        &self,
+        self: &Arc<Self>,
         peer: &Arc<PeerEntry>,
         address: SocketAddr,
         of: Use,
@@ -210,7 +217,7 @@ impl Inner {
     }
 
     async fn quic_connection(
-        &self,
+        self: &Arc<Self>,
         peer: &Arc<PeerEntry>,
         shared: &Shared,
         address: SocketAddr,
@@ -225,21 +232,21 @@ impl Inner {
             let address = wanted.borrow_and_update().unwrap_or(address);
             tokio::select! {
                 biased;
-                opened = self.dial_in_turn(peer, shared, address) => return opened,
                 _ = wanted.changed() => {}
+                opened = self.dial_in_turn(peer, shared, address) => return opened,
             }
         }
     }
 
     /// Dials, unless the dial before it brings a connection or fails.
     async fn dial_in_turn(
-        &self,
+        self: &Arc<Self>,
         peer: &Arc<PeerEntry>,
         shared: &Shared,
         address: SocketAddr,
     ) -> Result<(Connection, bool), AskErrorKind> {
         let since = Instant::now();
-        let mut failure = shared.dialling.lock().await;
+        let failure = Arc::clone(&shared.dialling).lock_owned().await;
         if let Some(connection) = shared.get(address) {
             return Ok((connection, false));
         }
@@ -248,6 +255,28 @@ impl Inner {
         {
             return Err(kind.clone());
         }
+        if !std::ptr::eq(shared, &peer.quic.calls) {
+            return self.dial_and_keep(peer, shared, address, failure).await;
+        }
+        let (link, peer) = (Arc::clone(self), Arc::clone(peer));
+        let dial = self.policy.late_calls.spawn(async move {
+            let (calls, within) = (&peer.quic.calls, link.policy.handshake_timeout(Some(peer.id)));
+            let mut wanted = calls.wanted.subscribe();
+            tokio::select! {
+                opened = timeout(within, link.dial_and_keep(&peer, calls, address, failure)) => opened.ok(),
+                _ = seen(&mut wanted, |wanted| *wanted != Some(address)) => None,
+            }
+        });
+        dial.await.ok().flatten().unwrap_or(Err(AskErrorKind::Connect))
+    }
+
+    async fn dial_and_keep(
+        &self,
+        peer: &Arc<PeerEntry>,
+        shared: &Shared,
+        address: SocketAddr,
+        mut failure: OwnedMutexGuard<LastFailure>,
+    ) -> Result<(Connection, bool), AskErrorKind> {
         // Calls and overflow fetches never wait behind other handshakes.
         let _turn = if shared.window == OWN { Some(peer.quic.dials.acquire().await) } else { None };
         match self.dial_quic(peer, shared, address).await {

@@ -103,7 +103,7 @@ impl Inner {
     /// Connects by either carrier within `connect_timeout`. Also returns whether the connection is new.
     #[starling_base::boxed]
     pub(super) async fn tcp_or_quic(
-        &self,
+        self: &Arc<Self>,
         peer: &Arc<PeerEntry>,
         tcp: SocketAddr,
         quic: SocketAddr,

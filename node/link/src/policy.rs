@@ -50,7 +50,7 @@ pub struct Policy {
     pub budget: Budget,
     pub(super) detours: Detours,
     pub(super) view: OnceLock<watch::Receiver<Arc<View>>>,
-    /// The calls that go on although their callers have given up.
+    /// The calls and handshakes that go on although their callers have given up.
     pub(super) late_calls: TaskTracker,
     ack_timeout: Duration,
     connect_timeout: Duration,

@@ -68,6 +68,15 @@ async fn a_peer_that_answers_too_late_gets_no_new_connection_for_that() {
     }
 }
 
+/// A detour drops its call when its own time is over, as does any caller with a deadline of its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handshake_ends_although_its_call_is_dropped() {
+    let (client, server) = (Node::start().await, Node::start().await);
+    let call = client.link.call(server.peer(Carrier::Quic), wire::Call::Ping, SOON);
+    assert!(futures_util::FutureExt::now_or_never(call).is_none());
+    eventually(|| client.entry_of(&server).counters.connects.get() == 1).await;
+}
+
 /// The longest reply, in one piece.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_longest_calls_and_replies_arrive() {
