@@ -3,10 +3,9 @@
 import { writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import playwright from '../../node/dashboard/node_modules/playwright-core/index.js';
-import { publicKeyHash } from './certificate.mjs';
+import { HOST, publicKeyHash } from './certificate.mjs';
 import { EDGE_ADDRESS } from './network.mjs';
 import { SERVERS } from './servers.mjs';
-import { HOST } from './site.mjs';
 
 /**
  * @typedef {Awaited<ReturnType<typeof launchBrowser>>} Browser

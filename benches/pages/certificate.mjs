@@ -3,8 +3,8 @@
 import { X509Certificate, createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { shell } from './processes.mjs';
-import { HOST } from './site.mjs';
 
+export const HOST = 'site.test';
 export const CERT_FILE = 'cert.pem';
 export const KEY_FILE = 'key.pem';
 

@@ -8,15 +8,14 @@ import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { launchBrowser, withNewVisitor } from './browser.mjs';
-import { createCertificate } from './certificate.mjs';
+import { HOST, createCertificate } from './certificate.mjs';
 import { measure } from './measure.mjs';
 import { createNetwork, setLink } from './network.mjs';
 import { readOptions } from './options.mjs';
 import { startOrigin } from './origin.mjs';
-import { shell } from './processes.mjs';
+import { enterScratchDirectory } from './processes.mjs';
 import { formatTable } from './report.mjs';
 import { startServers } from './servers.mjs';
-import { HOST } from './site.mjs';
 import { warmServer } from './warm.mjs';
 import { drawWaterfalls } from './waterfall.mjs';
 
@@ -27,16 +26,6 @@ import { drawWaterfalls } from './waterfall.mjs';
  * @import { Options } from './options.mjs'
  * @typedef {{origin: import('./origin.mjs').Origin, browsers: Record<string, Browser>}} Setup
  */
-
-/** Moves to a directory for all temporary files, which vanishes with the mount namespace. */
-function enterScratchDirectory() {
-  assert.equal(process.pid, 1, 'this program changes mounts and the network; start it with benches/page-loads');
-  // The workers of nginx and h2o read files as another user.
-  process.umask(0o022);
-  shell('mount -t tmpfs none /run; mkdir /run/page-loads');
-  process.chdir('/run/page-loads');
-  for (const name of ['HOME', 'TMPDIR', 'XDG_CONFIG_HOME', 'XDG_DATA_HOME']) process.env[name] = process.cwd();
-}
 
 /** @type {(options: Options) => Promise<Setup>} */
 async function setUp(options) {
@@ -106,7 +95,7 @@ function reportFailure(subject, error) {
 
 async function main() {
   const options = readOptions();
-  enterScratchDirectory();
+  enterScratchDirectory('benches/page-loads');
   mkdirSync(options.out, { recursive: true });
   const setup = await setUp(options);
 

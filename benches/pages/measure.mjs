@@ -1,10 +1,10 @@
 // Measures one visitor's loads of a page, and verifies that they went as intended.
 
 import assert from 'node:assert/strict';
+import { HOST } from './certificate.mjs';
 import { leaveSite } from './browser.mjs';
 import { haveFinished, overtakeDownload, readPaints, readTimings } from './in-page.mjs';
 import { countConnections, sentBytesOnceQuiet } from './network.mjs';
-import { HOST } from './site.mjs';
 
 /**
  * @import { Tab } from './browser.mjs'

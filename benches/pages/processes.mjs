@@ -1,5 +1,6 @@
 // Starts other programs. Nothing stops them, since they end with the benchmark's PID namespace.
 
+import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, openSync, readFileSync } from 'node:fs';
@@ -11,6 +12,19 @@ const START_TIMEOUT_MS = 30_000;
 /** @param {string} script */
 export function shell(script) {
   return execFileSync('sh', ['-ec', script], { stdio: 'pipe', encoding: 'utf8' });
+}
+
+/**
+ * Moves to a directory for all temporary files, which vanishes with the mount namespace.
+ * @param {string} script The script that makes the namespaces.
+ */
+export function enterScratchDirectory(script) {
+  assert.equal(process.pid, 1, `this program changes mounts and the network; start it with ${script}`);
+  // The workers of nginx and h2o read files as another user.
+  process.umask(0o022);
+  shell('mount -t tmpfs none /run; mkdir /run/benchmark');
+  process.chdir('/run/benchmark');
+  for (const name of ['HOME', 'TMPDIR', 'XDG_CONFIG_HOME', 'XDG_DATA_HOME']) process.env[name] = process.cwd();
 }
 
 /**

@@ -43,9 +43,9 @@ export function formatTable(samples, servers) {
 /**
  * Formats each server's median, and for a node also the ratio to the best peer's.
  * @param {(number | undefined)[]} medians
- * @param {Server[]} servers
+ * @param {{isPeer: boolean}[]} servers
  */
-function formatCells(medians, servers) {
+export function formatCells(medians, servers) {
   const ofPeers = medians.filter((_, column) => servers[column].isPeer).filter((value) => value !== undefined);
   return medians.map((value, column) => {
     if (value === undefined) return 'failed';
@@ -56,7 +56,7 @@ function formatCells(medians, servers) {
 }
 
 /** @param {number[]} values */
-function median(values) {
+export function median(values) {
   if (values.length === 0) return undefined;
   const sorted = [...values].sort((a, b) => a - b);
   const middle = (sorted.length - 1) / 2;

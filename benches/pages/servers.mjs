@@ -1,11 +1,11 @@
 // The servers and their configurations. Each program runs once, on a port of its own for both protocols.
 
 import { writeFileSync } from 'node:fs';
-import { CERT_FILE, KEY_FILE } from './certificate.mjs';
+import { CERT_FILE, HOST, KEY_FILE } from './certificate.mjs';
 import { EDGE_ADDRESS } from './network.mjs';
 import { ASSET_CACHE_CONTROL, DOCUMENT_CACHE_CONTROL, FILES_DIR, ORIGIN_PORT } from './origin.mjs';
 import { startListener } from './processes.mjs';
-import { HOST, PAGES, PRIVATE_PATH } from './site.mjs';
+import { PAGES, PRIVATE_PATH } from './site.mjs';
 
 /**
  * @import { Options } from './options.mjs'

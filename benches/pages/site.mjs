@@ -9,7 +9,6 @@ import { noisePng } from './png.mjs';
  * @typedef {{name: string, path: string, parts: Parts}} Page The parts include the document.
  */
 
-export const HOST = 'site.test';
 export const PRIVATE_PATH = '/private.html';
 export const PRIVATE_PRELOADS = '</site.css>; rel=preload; as=style, </jquery.js>; rel=preload; as=script';
 

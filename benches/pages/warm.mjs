@@ -5,9 +5,8 @@ import { readFileSync } from 'node:fs';
 import { connect } from 'node:http2';
 import { buffer } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { CERT_FILE } from './certificate.mjs';
+import { CERT_FILE, HOST } from './certificate.mjs';
 import { EDGE_ADDRESS } from './network.mjs';
-import { HOST } from './site.mjs';
 
 const TEXT = /\.(css|html|js|json)$/;
 const TEXT_REPEATS = 20;
