@@ -40,7 +40,7 @@ impl Catalog {
             let is_open = |now: &Item| match lost.value {
                 None => now.value().is_some(),
                 Some(value) => {
-                    value != hash(&now.value()) && !now.lineage().includes(&Lineage::through(lost.at, None))
+                    value != hash(&now.value()) && !now.lineage().includes(&Lineage::through(lost.at))
                 }
             };
             self.item(lost.kind, lost.key).is_some_and(is_open)

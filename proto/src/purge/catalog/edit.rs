@@ -46,7 +46,7 @@ impl Catalog {
         let repeated = self.records(CONFLICT.name).filter_map(Conflict::of).filter(is_repeated);
         let replaced = self.item(kind, key).map(Item::lineage).unwrap_or_default();
         let known = repeated.map(|lost| lost.at).chain(service);
-        let known = known.fold(replaced, |all, at| all.join(&Lineage::through(at, None)));
+        let known = known.fold(replaced, |all, at| all.join(&Lineage::through(at)));
         let Some((lineage, dot)) = known.next(writer) else { return Item::new(kind, key, at, value).into() };
         let unit = kinds::of(kind).unit;
         let marked = Units::parse(unit, value.as_deref()).map(|mut units| {
@@ -93,7 +93,7 @@ impl Catalog {
         let Some((kind, key, at)) = change.target() else { return Ok(()) };
         let known = self.tables.get(kind).and_then(|table| table.remembered(key));
         let Some((own, known)) = Lineage::of(at).zip(known) else { return Ok(()) };
-        let current = Lineage::through(known.at(), None);
+        let current = Lineage::through(known.at());
         let is_admitted = match at > known.at() {
             true => own.includes(&current),
             // Another region has committed it already, and its response was lost.

@@ -4,7 +4,7 @@
 //! store, relay and back up the lineage of every service, record and deletion. The bytes are five dots, the newest first, and
 //! [`MARK`]. A dot is a writer and a generation of three bytes each. A time without a lineage is *plain*.
 //!
-//! A value that merges in [units](super::units) has many writers, as a list of bans has, and holds the [`Older`] dots itself.
+//! A value that merges in [units](super::units) is changed without regard to other writers, so it holds the older dots itself.
 
 use std::collections::BTreeSet;
 
@@ -32,15 +32,8 @@ pub(super) struct Dot {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lineage {
     /// The last dot of each writer, the newest first.
-    dots: Vec<Dot>,
-    /// The dots before this one had no room. They are all taken to be known.
-    floor: Option<Dot>,
-}
-
-/// The part of a lineage that has no room in a time.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Older {
     pub dots: Vec<Dot>,
+    /// The dots before this one had no room. They are all taken to be known.
     pub floor: Option<Dot>,
 }
 
@@ -70,14 +63,16 @@ impl Lineage {
         (!dots.is_empty() && dots.is_sorted_by(|one, next| one > next)).then_some(Self { dots, floor })
     }
 
-    /// What a change knows if it begins from the one at this time, whose value may hold the `older` dots.
-    pub fn through(at: Hlc, older: Option<Older>) -> Self {
-        let Some(newest) = Self::of(at) else {
-            return Self::only(Dot { generation: 0, writer: Writer::new(hash(&at)) });
-        };
-        match older.filter(|_| newest.floor.is_some()) {
-            Some(Older { dots, floor }) => Self { floor, ..newest }.join(&Self { dots, floor }),
-            None => newest,
+    /// What a change knows if it begins from the one at this time.
+    pub fn through(at: Hlc) -> Self {
+        Self::of(at).unwrap_or_else(|| Self::only(Dot { generation: 0, writer: Writer::new(hash(&at)) }))
+    }
+
+    /// Adds the part that had no room in a time. It asks for that only if the time was full.
+    pub fn with_older(self, older: impl FnOnce() -> Option<Self>) -> Self {
+        match self.floor.and_then(|_| older()) {
+            Some(older) => Self { floor: None, ..self }.join(&older),
+            None => self,
         }
     }
 
@@ -95,9 +90,9 @@ impl Lineage {
         Hlc { node: NodeId::from_bytes(bytes), ..at }
     }
 
-    /// None if a time has room to spare.
-    pub fn older(&self) -> Option<Older> {
-        Some(Older { dots: self.dots.get(DOTS_IN_TIME..)?.to_vec(), floor: self.floor })
+    /// The part that has no room in a time. None if a time has room to spare.
+    pub fn older(&self) -> Option<Self> {
+        Some(Self { dots: self.dots.get(DOTS_IN_TIME..)?.to_vec(), floor: self.floor })
     }
 
     /// Adds a change. None if the generations are used up: a plain change then starts them again.

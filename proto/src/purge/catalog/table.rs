@@ -111,10 +111,7 @@ impl Item {
 
     /// What a change knows if it begins from this one.
     pub fn lineage(&self) -> Lineage {
-        Lineage::through(
-            self.at(),
-            self.value().and_then(|value| older_dots(kinds::of(self.kind()).unit, value)),
-        )
+        Lineage::through(self.at()).with_older(|| older_dots(kinds::of(self.kind()).unit, self.value()?))
     }
 
     /// The writers in its time.

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::lineage::{Dot, Lineage, Older, Writer};
+use super::lineage::{Dot, Lineage, Writer};
 use crate::purge::kinds::Unit;
 
 const DOTS_LINE: &str = "@dots ";
@@ -62,7 +62,7 @@ impl<'a> Units<'a> {
         let runs = units.chunk_by(|one, next| one.1 == next.1).map(|run| render_run(run[0].1, run.len()));
         let mut dots = Vec::from_iter(runs).join(" ");
         let older = lineage.older();
-        if let Some(Older { dots: older, floor }) = &older {
+        if let Some(Lineage { dots: older, floor }) = &older {
             let words = [*floor].into_iter().chain(older.iter().copied().map(Some));
             dots.extend([OLDER, &Vec::from_iter(words.map(|dot| render_run(dot, 1))).join(" ")]);
         }
@@ -113,7 +113,7 @@ impl<'a> Units<'a> {
 }
 
 /// The older dots of a value's lineage. It parses no units, since every change of a long list asks for them.
-pub(super) fn older_dots(unit: Unit, value: &str) -> Option<Older> {
+pub(super) fn older_dots(unit: Unit, value: &str) -> Option<Lineage> {
     let dots = match unit {
         Unit::Latest | Unit::Whole => return None,
         Unit::Lines => value.lines().next_back()?.strip_prefix(DOTS_LINE)?,
@@ -122,7 +122,7 @@ pub(super) fn older_dots(unit: Unit, value: &str) -> Option<Older> {
         }
     };
     let mut words = dots.split_once(OLDER)?.1.split(' ').map(parse_dot);
-    Some(Older { floor: words.next()?, dots: words.flatten().collect() })
+    Some(Lineage { floor: words.next()?, dots: words.flatten().collect() })
 }
 
 fn parse_run(run: &str) -> impl Iterator<Item = Option<Dot>> + use<> {
