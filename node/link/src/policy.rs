@@ -96,6 +96,10 @@ impl Policy {
         Pace { lateness: self.budget.lateness(), nodes, round_trip }
     }
 
+    fn incarnation_of(&self, peer: NodeId) -> Option<u64> {
+        Some(self.view.get()?.borrow().members.get(&peer)?.profile.incarnation)
+    }
+
     /// The time for a handshake that no visitor of this node waits for.
     pub fn handshake_timeout(&self, peer: Option<NodeId>) -> Duration {
         self.pace(peer).stretched(self.connect_timeout)
@@ -154,9 +158,13 @@ async fn exchange_and_judge(
     patience: Duration,
     lasts_max: Duration,
 ) -> Result<Reply, AskErrorKind> {
+    let called = network.policy().incarnation_of(to.id);
     let fail = |kind: &AskErrorKind| {
         network.count_failure(to.id, kind);
-        network.policy().report(to.id, Err(kind.clone()));
+        // A call to a process that has ended says nothing about the next one.
+        if called.is_none() || network.policy().incarnation_of(to.id) == called {
+            network.policy().report(to.id, Err(kind.clone()));
+        }
     };
     let mut exchange = std::pin::pin!(network.exchange(to, &call, lasts_max));
     let (reply, took) = match timeout(patience, &mut exchange).await {

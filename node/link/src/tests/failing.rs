@@ -1,6 +1,9 @@
 //! Tests of peers that die, freeze or have the wrong identity.
 
-use starling_proto::wire;
+use starling_proto::{
+    members::{Member, Profile, Status, View},
+    wire,
+};
 
 use super::{raw::Acted, *};
 use crate::frame::Kind;
@@ -202,5 +205,37 @@ async fn garbage_for_an_answer_is_named() {
             soon(async { tokio::join!(client.link.ask(acted.peer(), &request), play) }).await;
         let error = error.map(drop).expect_err("garbage");
         assert!(matches!(error.kind, AskErrorKind::Protocol(_)), "{:?}", error.kind);
+    }
+}
+
+#[tokio::test]
+async fn a_failed_call_counts_only_against_the_process_that_was_called() {
+    for has_restarted in [false, true] {
+        let (mut client, mut server) = (Node::start().await, Node::start().await);
+        let to = server.peer(Carrier::Tcp);
+        let profile = server.hello.borrow().state.profile.clone();
+        let view = |restarts: u64| {
+            let profile = Profile { incarnation: profile.incarnation + restarts, ..profile.clone() };
+            Arc::new(View {
+                me: client.identity.id,
+                members: [(to.id, Member::new(profile, Status::Alive))].into(),
+                ring: Arc::default(),
+                previous: None,
+                hot: Arc::default(),
+                pops: Arc::default(),
+            })
+        };
+        let views = watch::Sender::new(view(0));
+        client.link.follow(views.subscribe());
+        let crash = async {
+            let unanswered = server.events.calls.recv().await;
+            views.send_replace(view(has_restarted.into()));
+            server.running.abort();
+            unanswered
+        };
+        let (failed, _unanswered) =
+            soon(async { tokio::join!(client.link.call(to, wire::Call::Head, SOON), crash) }).await;
+        assert!(failed.is_err());
+        assert_eq!(client.events.reports.try_recv().is_ok(), !has_restarted);
     }
 }
