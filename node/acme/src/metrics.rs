@@ -9,7 +9,7 @@ counters! {
 
     /// Certificate orders: `issued` or `failed`.
     counter starling_acme_orders_total { issued(result = "issued"), failed(result = "failed") }
-    /// Handshakes for an unknown name, which `on_demand_hosts` and `on_demand_ask` `allowed` or `refused`.
+    /// Handshakes for an unknown name, by whether a certificate on demand was `allowed` or `refused`.
     counter starling_acme_demands_total { allowed(result = "allowed"), refused(result = "refused") }
 }
 

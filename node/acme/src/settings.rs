@@ -32,8 +32,8 @@ starling_proto::settings! {
             ("tls-alpn-01", Challenge::TlsAlpn01),
             ("dns-01", Challenge::Dns01),
         ]).list_or(&["http-01", "tls-alpn-01"]),
-        /// The node starts this many orders an hour, and may save up those of three hours. The default is the limit of a
-        /// Let's Encrypt account.
+        /// The node starts this many orders an hour, and may save up three hours' allowance for a burst. The
+        /// default is the limit of a Let's Encrypt account.
         orders_per_hour: u64 = number(1..=3_600_000).default(100),
         /// A TLS handshake for one of these names [orders its certificate](certificates.md#on-demand). `"*.example.org"`
         /// stands for one label.

@@ -51,7 +51,8 @@ starling_proto::settings! {
         asn: u32 = as_number().required(),
         /// The neighbours are in the same AS. Routes then have no prepends, which would look like a loop.
         is_internal: bool = boolean().default(false),
-        /// The node may announce these prefixes. The sidecar withdraws unwanted ones that its predecessor left.
+        /// The node may announce these prefixes. The sidecar withdraws those that an earlier run of it left
+        /// announced, unless the node still wants them.
         prefixes: Vec<Prefix> = prefix().list().shown("`anycast.prefixes`"),
         /// IPv4 routes have this next hop.
         next_hop_v4: Option<std::net::Ipv4Addr> = ipv4().optional().shown("ExaBGP's address"),

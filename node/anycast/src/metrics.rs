@@ -41,7 +41,7 @@ impl Collector for Bgp {
         expose! { out;
             /// BGP sessions that are `up` or `down`.
             gauge starling_bgp_sessions = By("state", up_and_down(self.state().iter().map(|peer| peer.phase)));
-            /// Routes that `prefixes_max` keeps from routers.
+            /// Routes that are not announced because they exceed a router's `prefixes_max`.
             gauge starling_bgp_withheld_prefixes = self.state().iter().map(|peer| peer.withheld.len()).sum::<usize>();
         }
     }

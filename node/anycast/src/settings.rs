@@ -16,18 +16,21 @@ use starling_proto::{
 use super::{WithoutAddress, bgp, bird, blackhole, exabgp, rpki, sidecar};
 
 starling_proto::settings! {
-    /// With this section, the node [announces routes](routing.md) and adapts them to load and health. All nodes of a
-    /// PoP must have the same values, except for `bgp.router_id`. `starling routes` shows the result and its reasons.
+    /// With this section, the node [announces routes](routing.md) and adapts them to load and health. All
+    /// nodes of a PoP must have the same values, except for `bgp.router_id`. `starling routes` shows the
+    /// result and its reasons. An overloaded PoP *sheds* traffic: it makes its routes less attractive, in
+    /// steps called *levels*, so that clients move to other PoPs.
     ///
-    /// A node is unhealthy when its disk fails, when it may have missed a purge, or when more than half of its services
-    /// have no healthy origin. Only active checks count, so such a service needs [`services.health`](#serviceshealth).
-    /// Failures that only clients meet open a circuit breaker and withdraw no routes.
+    /// A node is unhealthy when its disk fails, when it may have missed a purge, or when more than half of
+    /// its services have no healthy origin. Only active checks count, so such a service needs
+    /// [`services.health`](#serviceshealth). Failed requests of clients can open a circuit breaker, but
+    /// withdraw no routes.
     #[derive(Clone, Debug)]
     pub struct Settings {
         routes: traffic::Settings = flatten(),
-        /// This decides whether the node announces a prefix in which its machine has no address. Use `"announce"` if
-        /// something in front of the node answers. `"auto"` withholds the prefix [if the node is sure](routing.md) that
-        /// nothing answers.
+        /// This decides whether the node announces a prefix in which its machine has no address. Use
+        /// `"announce"` if something in front of the node answers. `"auto"` decides
+        /// [by how the prefix is announced](routing.md#service-addresses).
         without_address: WithoutAddress = choice(&[
             ("auto", WithoutAddress::Auto),
             ("withhold", WithoutAddress::Withhold),
@@ -55,7 +58,8 @@ starling_proto::settings! {
     /// The load that the node can carry.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Capacity {
-        /// The node can carry this much load, in a unit that all PoPs share.
+        /// This is the node's size relative to other nodes, in any unit that you use for all of them. PoPs
+        /// compute from it how much traffic a neighbour can take.
         units as "capacity": u64 = number(1..=NODE_CAPACITY_MAX).computed("1000 per core", || 1000 * cores() as u64),
         limits: Limits = flatten(),
     }
@@ -79,8 +83,9 @@ starling_proto::settings! {
         share: u32 = number(1..).default(1),
     }
 
-    /// DNS takes PoPs and their addresses [from the roster](settings.md#dns), and these tables add to that. If a node's file
-    /// has tables that all have addresses, the node answers only with those PoPs.
+    /// DNS takes PoPs and their addresses [from the roster](settings.md#dns), and these tables give a PoP a
+    /// location, clients or other addresses. If every such table in a node's file has addresses, that node
+    /// answers only with the PoPs in the tables.
     #[derive(Debug)]
     struct PlaceKeys {
         name: PopKeys = flatten(),
@@ -92,8 +97,8 @@ starling_proto::settings! {
         latitude: Option<f64> = decimal(-90.0, 90.0).optional(),
         /// The PoP lies this many degrees east.
         longitude: Option<f64> = decimal(-180.0, 180.0).optional(),
-        /// The PoP serves these clients best. A prefix must not be longer than `dns.client_bits_v4` or
-        /// `dns.client_bits_v6`.
+        /// DNS prefers this PoP for the clients in these networks. A prefix must not be longer than
+        /// `dns.client_bits_v4` or `dns.client_bits_v6`.
         clients: Vec<Prefix> = prefix().list(),
     }
 }

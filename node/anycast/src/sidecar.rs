@@ -27,9 +27,9 @@ starling_proto::settings! {
     pub struct Settings {
         /// The sidecar polls at this interval.
         every_ms: u64 = millis(1..).default("50ms"),
-        /// The sidecar withdraws all routes after this long without a good answer. Allow more than an overloaded node
-        /// needs to answer, or its clients move to neighbours that are also busy. Time in which the whole machine is
-        /// suspended does not count.
+        /// The sidecar withdraws all routes after this long without a good answer. Set it above the time that
+        /// an overloaded node needs to answer, or that node's clients move to neighbours that are also busy.
+        /// Time in which the whole machine is suspended does not count.
         silence_ms: u64 = millis(1..).default("2s"),
     }
     then Self::check;

@@ -234,11 +234,11 @@ impl Drop for Lease {
 impl Collector for Budget {
     fn collect(&self, out: &mut Scrape) {
         expose! { out;
-            /// The memory that the cache and all work share: the limit without the reserve.
+            /// The [memory budget](memory.md#the-budget), which the cache shares with all other work.
             gauge starling_memory_budget_bytes = self.bytes();
-            /// What each use holds of the memory budget. The `cache` holds its full size from the start.
+            /// Bytes of the memory budget that are taken, by purpose. `cache` has its full size from the start.
             gauge starling_memory_leased_bytes = By("use", self.uses());
-            /// How often a use did not get the memory that it asked for.
+            /// Times that the memory budget had no room, by the purpose that needed it.
             counter starling_memory_refusals_total =
                 By("use", USES.map(|(purpose, name)| (name, &self.account(purpose).refusals)));
         }

@@ -122,7 +122,7 @@ impl Turn {
 pub(crate) fn collect(out: &mut Scrape) {
     let each = |count: fn(&Lane) -> usize| LANES.each_ref().map(|lane| (lane.name, count(lane) as u64));
     expose! { out;
-        /// Jobs of heavy work that have a thread.
+        /// Jobs of [heavy work](memory.md#heavy-work) that are running.
         gauge starling_work_running = By("class", each(|lane| lane.threads_max - lane.threads.available_permits()));
         /// Jobs of heavy work that wait for a thread.
         gauge starling_work_waiting = By("class", each(|lane| lane.waiting_max - lane.places.available_permits()));

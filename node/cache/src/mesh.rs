@@ -67,10 +67,11 @@ starling_proto::settings! {
     /// How the edge asks and answers peers. Its keys are in `[mesh]`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct MeshSettings {
-        /// Several nodes own a longer object, in ranges of this size. It is a multiple of `store.slice_bytes`.
+        /// A larger object is split into parts of this size, each with its own owner. The size must be a
+        /// multiple of `store.slice_bytes`.
         shard_bytes: u64 = bytes(1 << 20..1 << 50).default("64MiB"),
-        /// If a peer takes three times as long as usual to accept a request, and at least this long, the node also looks in the
-        /// cache of the next one. A previous owner is skipped after the same time.
+        /// If a peer is unusually slow to accept a request, the node also looks in another peer's cache. It
+        /// waits at least this long first.
         hedge_min as "hedge_min_ms": Duration = duration().default("20ms"),
         /// A request is hedged after this long at the latest, unless `hedge_min` is longer.
         hedge_max: Duration = internal(|| Duration::from_millis(250)),

@@ -29,7 +29,8 @@ counters! {
 counters! {
     pub struct RecompressionCounters {}
 
-    /// [Popular texts](compression.md) whose best form was `stored`, was `deferred` until further hits, or that are `unfit` for one.
+    /// Attempts to [compress a popular text](compression.md) more strongly: `stored`, `deferred` until further
+    /// hits, or given up because the text is `unfit`.
     counter starling_recompressions_total {
         stored(result = "stored"), deferred(result = "deferred"), unfit(result = "unfit"),
     }

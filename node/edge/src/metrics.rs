@@ -37,7 +37,7 @@ impl Collector for Edge {
             /// Finished client requests: `hit`, `stale`, `revalidated`, `miss`, `uncacheable`, `pass` (the cache was
             /// bypassed) or `answered` (the node made the response, such as an error or a redirect).
             counter starling_requests_total = By("outcome", requests);
-            /// The same requests by the path that served them: `fast` (without waiting), `disk`, `owner` (from the
+            /// Finished client requests by how they were served: `fast` (without waiting), `disk`, `owner` (from the
             /// owner's cache) or `general`.
             counter starling_requests_by_path_total = By("path", by_path);
             /// Body bytes sent to clients.
@@ -111,7 +111,7 @@ fn expose_service(counters: &ServiceCounters, out: &mut Scrape) {
         expose! { out;
             /// Responses that `images`, `esi`, `html` or `dictionaries` made.
             counter starling_content_responses_total = [(&labels[..], saved.responses)];
-            /// Bytes that they saved: for clients with images and dictionaries, and for the origin with ESI.
+            /// Bytes that `images` and `dictionaries` saved for clients, or that `esi` saved for the origin.
             counter starling_content_saved_bytes_total = [(&labels[..], saved.bytes)];
         }
     }

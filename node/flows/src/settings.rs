@@ -7,15 +7,17 @@ starling_proto::settings! {
     /// moved.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Settings {
-        /// The node passes packets on, and takes those of its own connections. With `false`, a moved connection breaks.
+        /// The node passes on packets of other nodes' connections, and accepts the packets that they pass to
+        /// it. With `false`, a moved connection breaks.
         enabled: bool = boolean().default(true),
-        /// Searches for TCP connections that no node has may cause this many bytes a second between this node and the
-        /// others.
+        /// For a TCP packet of an unknown connection, the node asks the other nodes which of them has it.
+        /// Searches that find nothing may use this many bytes a second.
         search_rate: u64 = bytes(16 << 10..=1 << 30).default("1MiB"),
         /// The kernel [drops the packets](moved-connections.md#dropping-banned-addresses) that the addresses of this
         /// [list](lists.md) send to the client listeners. It works without anycast too.
         drop_list: Option<String> = text().optional(),
-        /// The [helper](moved-connections.md#the-helper) that loads the kernel's part listens on this Unix socket.
+        /// The [helper](moved-connections.md#the-helper) that loads the eBPF program listens on this Unix
+        /// socket.
         helper: PathBuf = file().default("/run/starling-filter.sock"),
     }
 }

@@ -18,7 +18,8 @@ starling_proto::settings! {
         api: Api = choice(&Api::ALL).computed("", || Api::Cloudflare).required(),
         /// The purges of this service are sent.
         service: String = name().required(),
-        /// Receipts and metrics have this name, which is unique. A new name begins with the next purge.
+        /// Receipts and metrics have this name, which is unique. After a change of the name, only later
+        /// purges are sent, and not those that were still waiting.
         name: String = name().computed("`SERVICE-API`", String::new),
         /// This is the id of Cloudflare's zone, Fastly's service or CloudFront's distribution, or Akamai's CP code.
         id: String = name().required(),
@@ -33,7 +34,8 @@ starling_proto::settings! {
         /// The API has this scheme and host. Akamai requires it.
         url: Option<Uri> = parsed("a URL").rule("this is `https://HOST`, without a path", is_origin).optional()
             .shown("the vendor's"),
-        /// A selector that the API lacks purges everything there. With `false`, the CDN fails that purge.
+        /// If the API cannot express a purge, such as a prefix at Fastly, the node purges everything at that
+        /// CDN. With `false`, the purge fails for that CDN instead.
         widen: bool = boolean().default(true),
         /// The node trusts these PEM certificates in addition to those of the system.
         ca_file: Option<PathBuf> = file().optional(),

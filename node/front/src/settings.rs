@@ -17,24 +17,27 @@ starling_proto::settings! {
         http as "node.http": Vec<SocketAddr> = address().list_or(&["127.0.0.1:8080"]).flag("http", "ADDR"),
         /// The node serves HTTP/1.1 and HTTP/2 over TLS on these addresses. They need a certificate or [`acme`](#acme).
         https as "node.https": Vec<SocketAddr> = address().list().flag("https", "ADDR"),
-        /// The node serves HTTP/3 on the UDP ports that match `https`, and advertises it in `Alt-Svc`. With `true`, it
-        /// does not start if such a port is taken. Open and forward these ports wherever you do so for TCP.
+        /// The node serves HTTP/3 on the UDP ports that match `https`, and advertises it in `Alt-Svc`. With
+        /// `true`, the node refuses to start if one of these ports is taken. Open them in your firewall, as
+        /// you do for TCP.
         http3 as "node.http3": Http3 = boolean()
             .map(|on| if on { Http3::On } else { Http3::Off })
             .computed("on if the port is free", || Http3::IfFree),
         certificates: Vec<CertificateSettings> = flatten().convert(CertificateKeys::build),
-        /// These load balancers and proxies stand in front of the node and may name the client.
+        /// The node trusts these load balancers and proxies to report the client's address.
         ///
-        /// A request from one of the `trusted_proxies` counts as that of the client named in `X-Forwarded-For` and
-        /// `X-Forwarded-Proto`, or in `Forwarded` if both are absent. The access log, the cache key, `purge_from` and
-        /// the origin then see the client's address and scheme, and `limits.connections_per_address_max` does not apply
-        /// to the proxy. The proxy must set or extend these fields; if it only passes them on, clients can impersonate
-        /// anybody. A TCP load balancer may send version 1 or 2 of the PROXY protocol on any
-        /// listener (HAProxy: `send-proxy`, or `send-proxy-v2-ssl` if it terminates TLS). Over HTTP/3 the node believes
-        /// none of this, since a balancer that relays UDP cannot edit the visitor's fields.
+        /// For a request from one of the `trusted_proxies`, the node reads the client's address and scheme
+        /// from `X-Forwarded-For` and `X-Forwarded-Proto`, or from `Forwarded` if both are absent. The access
+        /// log, the cache key, `purge_from` and the origin then see those values, and
+        /// `limits.connections_per_address_max` does not apply to the proxy. The proxy must set or extend
+        /// these fields; if it only passes them on, clients can impersonate anybody. A TCP load balancer may
+        /// send version 1 or 2 of the PROXY protocol on any listener (HAProxy: `send-proxy`, or
+        /// `send-proxy-v2-ssl` if it terminates TLS). Over HTTP/3 the node trusts no proxy, since a balancer
+        /// that relays UDP cannot edit the visitor's fields.
         trusted_proxies as "node.trusted_proxies": Vec<IpNet> = network().list(),
-        /// With `true`, every connection of a trusted proxy must begin with a PROXY header, and with `false` none may.
-        /// Set it: a balancer that sends no header would otherwise pass on one that a visitor wrote.
+        /// With `true`, every connection of a trusted proxy must begin with a PROXY header, and with `false`
+        /// none may. Set `false` if your TCP balancer sends no such header, or visitors can forge their
+        /// address by sending one.
         proxy_protocol as "node.proxy_protocol": Option<bool> = boolean().optional().shown("a header is optional"),
         /// This file holds the cluster secret, one line of at least 32 characters that `starling cluster init` creates.
         /// All nodes have the same one. It encrypts [certificates](certificates.md) between nodes, and lets clients
@@ -81,9 +84,9 @@ starling_proto::settings! {
         request_line_bytes_max: usize = bytes(256..16 << 20).default("8KiB"),
         /// A request gets 431 if it has more header fields.
         headers_max: usize = number(8..=10_000).default(100),
-        /// The node accepts this many connections at a time. It raises its soft limit of open files to the hard limit.
-        /// If that is too low, it logs a warning and accepts fewer (systemd: set `LimitNOFILE` to this value plus
-        /// 1,000).
+        /// The node accepts this many connections at a time. It raises its soft limit of open files to the
+        /// hard limit. If the hard limit is too low, the node logs a warning and accepts fewer (systemd: set
+        /// `LimitNOFILE` to this value plus 1,000).
         connections_max: usize = number(1..)
             .computed("[by cores and memory](sizing.md#defaults)", || connections_max(Machine::current())),
         /// One IPv4 address or IPv6 /64 may have this many connections.
@@ -111,9 +114,10 @@ starling_proto::settings! {
         tunnel_idle_timeout as "tunnel_idle_timeout_ms": Duration = duration().default("10m"),
         /// A request gets 413 if its body is larger.
         body_bytes_max: u64 = bytes(..).default("16GiB"),
-        /// When the node stops, requests in flight get this much time, and then fills get as much again. A stop takes
-        /// at most that, plus `anycast.stop_limit`, plus 30 seconds for the mesh. The service manager must allow
-        /// it (systemd: `TimeoutStopSec`, 90 s by default; with `Type=notify` the node asks for the time).
+        /// When the node stops, requests in flight get this much time, and then fetches into the cache get as
+        /// much again. So a stop takes at most twice this time, plus `anycast.stop_limit`, plus 30 seconds.
+        /// The service manager must wait that long (systemd: `TimeoutStopSec`, 90 s by default; with
+        /// `Type=notify` the node asks for the time).
         drain_timeout as "/node.drain_timeout_ms": Duration = duration().default("30s"),
     }
 }

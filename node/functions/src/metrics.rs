@@ -70,11 +70,11 @@ impl Collector for Functions {
         expose! { out;
             /// The worker processes of functions.
             gauge starling_function_workers = host.workers.get();
-            /// Their resident memory.
+            /// Resident memory of the worker processes of functions.
             gauge starling_function_worker_bytes = budget().used_bytes(Use::Functions);
             /// Workers that crashed or were killed.
             counter starling_function_worker_failures_total = host.worker_failures.get();
-            /// Loads of a function that used its kept compiled code.
+            /// Times that a function was loaded without being compiled again.
             counter starling_function_precompiled_loads_total = host.compiled_loads.get();
         }
         for program in self.serving() {
@@ -83,11 +83,11 @@ impl Collector for Functions {
                 expose! { out;
                     /// Calls of a function, by how they ended.
                     counter starling_function_calls_total = By("result", counters.by_result());
-                    /// The CPU time of those calls in their worker.
+                    /// CPU time of a function's calls.
                     counter starling_function_cpu_seconds_total = counters.cpu_us.get() as f64 / 1e6;
-                    /// Their requests to the service and to other hosts.
+                    /// Requests that a function sent to its service and to other hosts.
                     counter starling_function_subrequests_total = counters.subrequests.get();
-                    /// Responses from the assets of a project, to visitors and to its script.
+                    /// Responses from a function's static files, to visitors and to the function itself.
                     counter starling_function_assets_total = counters.assets.get();
                 }
             };

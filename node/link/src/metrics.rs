@@ -77,7 +77,7 @@ impl Collector for LinkMetrics {
                     gauge starling_peer_loss_ratio = path.loss;
                     /// Idle TCP connections to another node.
                     gauge starling_peer_idle_connections = peer.pool.len() + peer.control_pool.len();
-                    /// 1 while fetches from a node of another PoP take QUIC because TCP fails.
+                    /// 1 while fetches from a node of another PoP use QUIC because TCP fails.
                     gauge starling_peer_fallback = usize::from(path.is_fallback);
                 }
             });

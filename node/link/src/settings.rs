@@ -53,21 +53,23 @@ starling_proto::settings! {
     pub struct Settings {
         /// The node listens for other nodes on this address, on both TCP and UDP. Without it, the node runs alone.
         listen as "/node.mesh": SocketAddr = address().default("127.0.0.1:0").shown("").flag("mesh", "ADDR"),
-        /// The node listens for nodes of other PoPs on this UDP address, and advertises the port. With port 0 it takes
-        /// the port of `node.mesh` plus 100. On loopback, or if that one is in use, it takes any.
+        /// The node listens for nodes of other PoPs on this UDP address, and advertises the port. Port 0
+        /// means the port of `node.mesh` plus 100, or a random port if that is taken or `node.mesh` is on
+        /// loopback.
         listen_quic as "link_quic": SocketAddr =
             address().default("127.0.0.1:0").shown("`node.mesh`, with the port plus 100"),
         /// A connection to a peer, with its handshake, may take this long.
         connect_timeout as "connect_timeout_ms": Duration = duration().default("2s"),
         /// A peer must accept a request within this time.
         ack_timeout as "ack_timeout_ms": Duration = duration().default("1s"),
-        /// A peer that works on a request may be silent for this long. It reports four times as often.
+        /// A peer that works on a request may be silent for this long. While it waits for an origin, it keeps
+        /// sending signs of life.
         silence_timeout as "silence_timeout_ms": Duration = duration().default("2s"),
-        /// Peers may have this many connections to the node. Each fetch in progress takes one. From half of that on,
-        /// further fetches from other PoPs share one QUIC connection for each peer.
+        /// Peers may have this many connections to the node. Each fetch in progress takes one. Once half are
+        /// in use, peers in other PoPs may have to send further fetches over QUIC.
         connections_max: usize = number(1..=1_000_000).default(8192),
-        /// This many requests may be in flight to one peer, and as many from it. Beyond these, eight times as
-        /// many bodies may be under way after their first 32 KiB, so that paused downloads keep no request out.
+        /// This many requests may be in flight to one peer, and as many from it. After its first 32 KiB, a
+        /// download counts towards a separate limit, which is eight times as high.
         requests_max: usize = number(1..=1_000_000).default(1024),
         idle_timeout: Duration = internal(|| Duration::from_secs(60)),
     }

@@ -32,11 +32,12 @@ starling_proto::settings! {
     pub struct S3Credentials {
         /// This is the id of the access key.
         access_key_id: String = text().rule("an id has no spaces", |id| is_word(id)).computed(UNLESS_FILE, String::new),
-        /// This is its secret.
+        /// This is the secret of the access key.
         secret_access_key: String = text().secret().computed(UNLESS_FILE, String::new),
         /// Temporary credentials have this token too.
         session_token: Option<String> = text().secret().optional().since(3),
-        /// This file has the credentials instead, in the format of `~/.aws/credentials`. The node takes up its changes.
+        /// This file has the credentials instead, in the format of `~/.aws/credentials`. The node reads it
+        /// again when it changes.
         credentials_file: Option<PathBuf> = file().optional().since(3),
         /// The bucket is in this region.
         region: String = name().default("us-east-1"),

@@ -23,27 +23,29 @@ starling_proto::settings! {
         connect_timeout as "origin.connect_timeout_ms": Duration = duration().default("10s"),
         /// The response head must arrive this long after the end of the request, or after the last interim response.
         head_timeout as "origin.head_timeout_ms": Duration = duration().default("60s"),
-        /// A response body may pause for this long. A download also tries for this long to [get its rest](large-files.md#failures).
+        /// A response body may pause for this long. If a download from the origin breaks, the node tries for
+        /// this long to [resume it](large-files.md#failures).
         body_idle_timeout as "origin.body_idle_timeout_ms": Duration = duration().default("60s"),
         /// The node keeps an idle connection for this long.
         keep_alive as "origin.keep_alive_ms": Duration = duration().default("50s"),
         /// A connection takes new requests for this long, so traffic follows a [DNS change](origins.md#names-and-dns). No
         /// address is used for longer without resolving its name again.
         connection_age_max as "origin.connection_age_max_ms": Duration = duration().default("60s"),
-        /// For ten minutes after a request, the node [keeps this many idle connections](origins.md#warm-connections) open
-        /// to an origin, and replaces those that expire. It does so for HTTP/1.1 only if this is set.
+        /// For ten minutes after a request, the node
+        /// [keeps this many idle connections](origins.md#warm-connections) open to an origin, and replaces
+        /// those that expire. For HTTP/1.1, you must set this key to get that.
         warm_connections as "origin.warm_connections": Option<usize> =
             number(0..=64).optional().shown("1 for HTTP/2 to another machine"),
-        /// This many requests may be in flight to one origin, and further ones wait. One client address (IPv6: one /64)
-        /// gets at most eight times as many slots as it leaves free. A download [gives up its
-        /// slot](origins.md#large-bodies) when its client pauses.
+        /// This many requests may be in flight to one origin, and further ones wait. One client address
+        /// (IPv6: one /64) can take at most eight ninths of these slots. A download
+        /// [gives up its slot](origins.md#large-bodies) when its client pauses.
         concurrency_max as "origin.concurrency_max": usize = number(1..).default(1024),
-        /// This many requests may wait, and the node refuses further ones. Addresses share the queue in the same way,
-        /// and the one with the fewest slots goes next.
+        /// This many requests may wait, and the node refuses further ones. One client address can fill at
+        /// most eight ninths of the queue. The address with the fewest requests in flight goes next.
         queue_max as "origin.queue_max": usize = number(..).default(4096),
         /// A request may wait in the queue for this long.
         queue_timeout as "origin.queue_timeout_ms": Duration = duration().default("30s"),
-        /// Retries may make up this share of the recent requests.
+        /// Retries may make up this share of the recent requests. A failover that succeeds does not count.
         retry_percent as "origin.retry_percent": u32 = percent().default(20),
         /// This many consecutive failures open an origin's circuit breaker. While another origin is available, 502, 503
         /// and 504 count as failures.
@@ -52,11 +54,12 @@ starling_proto::settings! {
         breaker_open as "origin.breaker_open_ms": Duration = duration().default("2s"),
         /// With `"address"`, all requests from one client address (IPv6: one /64) [go to the same origin](origins.md#sticky-sessions).
         sticky as "origin.sticky": Option<Sticky> = choice(&[("address", Sticky::Address)]).optional().since(3),
-        /// This is the text of `ca_file`, for a service of the whole mesh.
+        /// This is like `ca_file`, but holds the PEM text itself. Use it in a service that is set at run
+        /// time, which cannot name files.
         ca as "origin.ca": Option<String> = text().try_map(certificates).optional().since(3),
-        /// This is the text of `client_cert_file`.
+        /// This is like `client_cert_file`, but holds the PEM text itself.
         client_cert as "origin.client_cert": Option<String> = text().try_map(certificates).optional().since(3),
-        /// This is the text of `client_key_file`.
+        /// This is like `client_key_file`, but holds the PEM text itself.
         client_key as "origin.client_key": Option<PrivateKey> = text().try_map(PrivateKey::parse).secret().optional().since(3),
         /// The node trusts these PEM certificates in addition to those of the system.
         ca_file as "origin.ca_file": Option<PathBuf> = file().optional(),
@@ -66,11 +69,13 @@ starling_proto::settings! {
         client_key_file as "origin.client_key_file": Option<PathBuf> = file().optional().shown("`client_cert_file`"),
         /// The node verifies the origin's certificate. `false` is meant for tests and causes a warning.
         tls_verify as "origin.tls_verify": bool = boolean().default(true),
-        /// The node sends this as `Host`. An `--origin` that is given by name sets it to that name.
+        /// The node sends this as `Host`. `--origin URL` sets it to the URL's host, unless that is an IP
+        /// address or `localhost`.
         host_header as "origin.host_header": Option<String> = host().optional().shown("the client's"),
-        /// The node sends this name in SNI, and the origin's certificate must match it. `"origin"` is the name in the
-        /// origin's URL, and `"host"` is the name sent as `Host`. If that is the client's, the node also accepts a
-        /// certificate for the name in the URL, and sends that name when the origin refuses the other.
+        /// The node sends this name in SNI, and the origin's certificate must match it. `"origin"` is the
+        /// name in the origin's URL, and `"host"` is the name sent as `Host`. With `"host"` and no
+        /// `host_header`, the node also accepts a certificate for the URL's name, and tries that name if the
+        /// origin refuses the client's.
         sni as "origin.sni": Sni = Format::new("`host`, `origin`, or a name", Sni::parse).default("host"),
         /// With `"1.1"`, the node [speaks only HTTP/1.1](origins.md#the-http-version) to `https://` origins, also if they
         /// offer HTTP/2.
@@ -81,16 +86,16 @@ starling_proto::settings! {
         /// The node follows the origin's redirects to these hosts, such as `"*.s3.amazonaws.com"` or
         /// `"storage.internal:9000"`, and [stores the result](origins.md#redirects-to-storage) under the first URL.
         follow_redirects as "origin.follow_redirects": Vec<String> = text().try_map(redirects::host_pattern).list(),
-        /// Each entry is two texts with a space between them, as in `"http://app.internal/ /app/"`. A `Location` that begins
-        /// with the first [gets the second instead](origins.md#the-origins-name).
+        /// Each entry is `"FROM TO"`, as in `"http://app.internal/ /app/"`. If a `Location` begins with
+        /// `FROM`, the node [replaces that part](origins.md#the-origins-name) with `TO`.
         replace_location as "origin.replace_location": Vec<LocationPair> = text().try_map(|pair| LocationPair::parse(&pair)).list().since(2),
         s3 as "origin.s3": Option<S3Credentials> = optional_table(),
         health: Option<HealthSettings> = optional_table(),
     }
     then Self::check;
 
-    /// A service without a `bucket` needs origins. A URL alone is short for a table: `origins =
-    /// ["https://origin.example.org"]`.
+    /// A service without a `bucket` needs origins. You may write a URL in place of a table:
+    /// `origins = ["https://origin.example.org"]`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct OriginSettings {
         /// The origin is at `http://host:port` (HTTP/1.1), `https://host:port` (HTTP/2 if it offers that) or

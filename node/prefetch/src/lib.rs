@@ -15,7 +15,8 @@ starling_proto::settings! {
         refresh: bool = boolean().default(true),
         /// An object is popular from this many requests a second at one node.
         popular_per_s: f64 = decimal(0.5, 1e9).default(1),
-        /// The node offers an object to the whole mesh after three seconds with this many requests a second.
+        /// After three seconds with this many requests a second for an object, the node offers it to all
+        /// other nodes to copy.
         viral_per_s: f64 = decimal(0.5, 1e9).default(10),
         /// The node copies offered objects at this rate on average. With 0 it neither takes nor makes offers.
         copy_bytes_per_s: u64 = bytes(..).default("1MiB"),

@@ -100,11 +100,12 @@ counters! {
     counter starling_prefetch_refreshes_total { refreshed(result = "done"), unrefreshed(result = "failed") }
     /// Offers of viral objects that other nodes accepted from this one.
     counter starling_prefetch_offers_total { offers }
-    /// Offers of other nodes: `copied`, `present` already, `failed`, or `declined` for lack of budget.
+    /// Viral objects that other nodes offered: `copied`, `present` already, `failed`, or `declined` because of
+    /// `copy_bytes_per_s`.
     counter starling_prefetch_copies_total {
         copied(result = "copied"), present(result = "present"), failed(result = "failed"), declined(result = "declined"),
     }
-    /// Body bytes of the copied objects.
+    /// Body bytes of the viral objects that this node has copied.
     counter starling_prefetch_copied_bytes_total { copied_bytes }
 }
 

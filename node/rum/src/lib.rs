@@ -20,7 +20,8 @@ starling_proto::settings! {
         inject: bool = boolean().default(true),
         /// This share of the page views sends a beacon.
         sample_percent: u32 = percent().default(100),
-        /// A node takes this many beacons a minute from one /24 (IPv6: /48), and ten times as many from one /16 (/32).
+        /// A node takes this many beacons a minute from one /24 (IPv6: /48), and ten times as many from one
+        /// /16 (IPv6: /32).
         beacons_per_minute: u32 = number(1..=1_000_000).default(20),
     }
 }

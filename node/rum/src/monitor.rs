@@ -66,7 +66,7 @@ pub struct Probes {
 counters! {
     struct Counters {}
 
-    /// Beacons of browsers: `accepted`, `invalid`, or `limited` by the quota of their prefix.
+    /// Beacons of browsers: `accepted`, `invalid`, or `limited` by a [quota](rum.md).
     counter starling_rum_beacons_total {
         accepted(result = "accepted"), invalid(result = "invalid"), limited(result = "limited"),
     }

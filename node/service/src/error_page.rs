@@ -8,8 +8,9 @@ use starling_proto::settings::Section;
 const BYTES_MAX: usize = 256 << 10;
 
 starling_proto::settings! {
-    /// An error page replaces the text of the node's own errors. The first one with the status applies. The node fills
-    /// in `{status}`, `{title}` (such as "Bad Gateway"), `{reason}` (the `detail` of `Cache-Status`) and `{request_id}`.
+    /// An error page replaces the text of the node's own errors. The first page that lists the error's status
+    /// applies. The node fills in `{status}`, `{title}` (such as "Bad Gateway"), `{reason}` (the `detail` of
+    /// `Cache-Status`) and `{request_id}`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ErrorPage {
         /// The page is for these statuses.

@@ -11,11 +11,12 @@ starling_proto::settings! {
     /// These recipients get the [alerts](alerts.md#the-alerts-of-a-site) about the service, its origins and its hosts.
     #[derive(Clone, Debug, PartialEq)]
     pub struct AlertRecipients {
-        /// At most 10 addresses get them by mail.
+        /// These addresses, at most 10, get the alerts by mail.
         mail: Vec<String> = text().try_map(mail_address).list(),
-        /// The mesh posts them to this `https://` or `http://` URL.
+        /// The mesh posts the alerts to this `https://` or `http://` URL.
         webhook: Option<Uri> = text().try_map(|text| webhook(&text)).optional(),
-        /// The webhook gets only `text`, for chat tools that refuse other members, such as Google Chat.
+        /// The webhook's JSON has only the field `text`, for chat tools that refuse other fields, such as
+        /// Google Chat.
         text_only: bool = boolean().default(false),
     }
     then Self::check;

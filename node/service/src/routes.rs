@@ -20,10 +20,10 @@ use super::{
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 starling_proto::settings! {
-    /// A route changes the settings of a service for some requests. The first route whose conditions all hold applies,
-    /// and the service supplies whatever that route does not set, including `origins`. Paths are compared after
-    /// decoding, without the query, and with `.` and `..` resolved. For `bypass` and `ttl`, [other
-    /// readings](caching.md#how-rules-read-a-path) count too.
+    /// A route changes the settings of a service for some requests. The first route whose conditions all hold
+    /// applies, and the service supplies whatever that route does not set, including `origins`. Paths are
+    /// compared after decoding, without the query, and with `.` and `..` resolved. For `bypass` and `ttl`,
+    /// the node also considers [other ways to decode a path](caching.md#how-rules-read-a-path).
     ///
     /// The cache key does not include the route, so a purge finds an object whichever origin it came from. After a
     /// change of `origins`, objects from the former origins stay until they expire or are purged.
@@ -44,8 +44,8 @@ starling_proto::settings! {
         pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
         /// The requests bypass the cache.
         bypass: bool = boolean().default(false),
-        /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives them.
-        /// Errors keep their own.
+        /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives
+        /// them. Error responses keep the origin's lifetime.
         ttl_ms: Option<u64> = millis(..).optional(),
         /// `ttl` also holds for responses with `no-cache`, such as live playlists. Clients still get that directive.
         ignore_no_cache: bool = boolean().default(false),

@@ -47,8 +47,9 @@ starling_proto::settings! {
         key: KeyRules = table(),
         policy: Policy = table(),
         bypass: Vec<BypassRule> = tables(),
-        /// The node applies these edits, in order, to requests to the origin. Each has exactly one of `set`, `add` and
-        /// `remove`. An `Authorization` or `Cookie` that they add does not make a response personal.
+        /// The node applies these edits, in order, to requests to the origin. Each has exactly one of `set`,
+        /// `add` and `remove`. An `Authorization` or `Cookie` that they add does not count as a visitor's
+        /// [credentials](caching.md#credentials).
         request_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
         /// The node applies these edits, in order, to responses to clients, including its own redirects and errors. Its
         /// errors keep `Cache-Control: no-store`. Stored responses stay as the origin sent them.
@@ -57,11 +58,13 @@ starling_proto::settings! {
         images: Option<ImageSettings> = optional_table(),
         html: Option<HtmlSettings> = optional_table(),
         rum: Option<starling_rum::Settings> = optional_table(),
-        /// Responses carry [`Server-Timing`](rum.md#server-timing) with the cache's result, the PoP and the time at the edge.
+        /// Responses carry [`Server-Timing`](rum.md#server-timing) with the cache's result, the PoP and the
+        /// time at the edge. By default they do so if `rum` is on.
         server_timing: Option<bool> = boolean().optional().shown("with `rum`"),
         steering: Option<Arc<starling_steering::Settings>> =
             optional_table::<starling_steering::Settings>().convert(|steering, _| steering.map(Arc::new)),
-        /// Its popular objects are [refreshed before they expire, and copied to other PoPs](prefetch.md).
+        /// The service's popular objects are
+        /// [refreshed before they expire, and copied to other PoPs](prefetch.md).
         prefetch: bool = boolean().default(true),
         /// Nodes learn the styles and scripts of pages, and send them as [early hints](early-hints.md) while the origin works.
         early_hints: bool = boolean().default(false).since(3),
@@ -72,7 +75,8 @@ starling_proto::settings! {
         dictionaries: Vec<VersionedPath> = VersionedPath::format().list(),
         routes: Vec<Route> = tables(),
         rules: Arc<[Arc<Rule>]> = Rule::list().since(1),
-        /// The service gets the [rules for this application](rules.md#presets), after its own. `"auto"` suits one that has none.
+        /// The service gets the [rules for this application](rules.md#presets), after its own. Use `"auto"`
+        /// for an application that has no preset.
         preset: Option<&'static str> = choice(&Vec::from_iter(ALL_PRESETS.iter().map(|preset| (preset.name, preset.name))))
             .optional().values_since(ALL_PRESETS.iter().map(|preset| (preset.name, preset.level))),
         waf: Option<Arc<starling_firewall::Settings>> =
@@ -94,7 +98,8 @@ starling_proto::settings! {
         /// includeSubDomains"`.
         hsts: Option<HeaderValue> =
             header_value().rule("it needs a time, as in \"max-age=31536000\"", has_max_age).optional(),
-        /// With `"strict"`, a node revalidates hits while it may have missed a purge (see `region.fence`).
+        /// A node that is cut off may have missed a purge (see `region.fence`). With `"strict"` it then
+        /// revalidates each hit, and with `"available"` it serves its copy.
         freshness: Freshness =
             choice(&[("available", Freshness::Available), ("strict", Freshness::Strict)]).default("available"),
         /// Only the shields of this region ask the origin, so it gets one request per object worldwide. If none of them
@@ -105,7 +110,8 @@ starling_proto::settings! {
         /// [Purge scripts for other CDNs](vendor-purges.md) may call the service by these zone, service or distribution
         /// ids. Its `name` and `hosts` always work as ids.
         purge_ids: Vec<String> = text().list(),
-        /// The node answers `Starling-Debug: 1` for all clients, not only on loopback.
+        /// Any client, not only one on loopback, may send `Starling-Debug: 1` to see details such as the
+        /// cache key.
         debug: bool = boolean().default(false),
         /// Logs [mask the values](logs.md#secrets-in-urls) of these query parameters. `*` is a wildcard, and `[]` masks none.
         masked_parameters: Option<Arc<Vec<Wildcard>>> =
@@ -135,7 +141,7 @@ starling_proto::settings! {
     /// A request bypasses the cache if it meets all conditions of one rule.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BypassRule {
-        /// The path begins with this in [any reading](caching.md#how-rules-read-a-path).
+        /// The path begins with this, or [some origin may decode it so](caching.md#how-rules-read-a-path).
         path_prefix: Option<String> = url_path().optional(),
         /// The request has this field.
         header: Option<HeaderName> = header_name().optional(),

@@ -10,22 +10,25 @@ starling_proto::settings! {
     /// DNS and video players [share the visitors among several CDNs](multi-cdn.md).
     #[derive(Clone, Debug, PartialEq)]
     pub struct Settings {
-        /// The DNS server steers these names, such as `"www.cdn.example"`. Each must lead to the PoPs in one of its zones,
-        /// and not be the apex.
+        /// The DNS server steers these names, such as `"www.cdn.example"`. Each must be covered by `names` in
+        /// one of [`dns.zones`](configuration.md#dnszones), and must not be the apex.
         names: Vec<String> = dns_name().list(),
         cdns: Vec<CdnSettings> = tables_of(CdnKeys::build),
+        /// Nodes check the other CDNs in this way.
         health: HealthSettings = table(),
-        /// A CDN is slow if it takes this much longer than the fastest, and 10 ms more.
+        /// A CDN is slow if it takes longer than the fastest by this percentage plus 10 ms. A slow CDN gets
+        /// only `standby_percent` of the visitors.
         margin_percent: u32 = number(0..=1_000).default(20),
-        /// A slow CDN gets its visitors back after it has been within half of that margin for this long.
+        /// A slow CDN gets its visitors back once its lag has stayed within half of the margin for this long.
         hold_ms: u64 = millis(..).default("2m"),
         /// Each healthy CDN gets at least this share, which keeps its cache warm.
         standby_percent: u32 = number(0..=10).default(2),
         /// The service delivers about this much in a month, through all CDNs. `commitment_gb` requires it.
         monthly_gb: Option<u64> = number(1..).optional(),
-        /// This mesh takes no more visitors than bring it to this load, unless no other CDN is healthy.
+        /// This mesh takes visitors until it reaches this load, and other CDNs get the rest. The limit does
+        /// not apply if none of them is healthy.
         load_max_percent: u32 = number(1..=1_000).default(80),
-        /// This share of the page views that `rum` samples times all CDNs.
+        /// In this share of the page views that `rum` samples, the browser measures the speed of each CDN.
         probe_percent: u32 = percent().default(10),
         /// Players reload a content-steering manifest after this time.
         ttl_s: u32 = seconds(1..).default("20s"),
@@ -44,16 +47,17 @@ starling_proto::settings! {
     /// One CDN. A [weight](Self::weight) is held as a commitment beyond which the price is infinite.
     #[derive(Clone, Debug, PartialEq)]
     pub struct CdnSettings {
-        /// The name is also its pathway in HLS and its service location in DASH.
+        /// The CDN has this name, which is also its pathway id in HLS and its service location in DASH.
         name: String = name().required(),
         /// DNS answers with a CNAME to this name.
         cname: Option<String> = dns_name().optional(),
-        /// This URL always leads to the service at this CDN, such as `"https://a.example.org"`. Nodes check and browsers time
-        /// `health.path` below it. Only this mesh may lack it.
+        /// This URL always leads to the service at this CDN, such as `"https://a.example.org"`. Health checks
+        /// and browsers' measurements request `health.path` there. Only the entry for this mesh may omit the
+        /// key.
         url: Option<String> = text().try_map(base_url).optional(),
         /// A gigabyte beyond the commitment costs this much, in any currency.
         price_per_gb: f64 = decimal(0.0, 1e6).default(0),
-        /// This much is paid for each month, whether it is used or not.
+        /// You pay for this many gigabytes each month, whether you use them or not.
         commitment_gb: u64 = number(..).default(0),
     }
 }

@@ -150,7 +150,7 @@ impl Collector for Steering {
             for share in plan.shares_of(None, None) {
                 let labels = [("service", &*plan.service), ("cdn", &*share.cdn)];
                 expose! { out;
-                    /// The share of the visitors that a CDN gets, where no country or network has its own.
+                    /// The share of the visitors that a CDN gets, except in countries and networks with separate shares.
                     gauge starling_steering_share_ratio = [(&labels[..], f64::from(share.permille) / 1_000.0)];
                     /// Whether a CDN passes its health checks.
                     gauge starling_steering_cdn_healthy = [(&labels[..], u64::from(share.role != Role::Down))];

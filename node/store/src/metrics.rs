@@ -38,7 +38,7 @@ counters! {
     gauge starling_disk_segments { segments }
     /// Segment files evicted to make room.
     counter starling_disk_segments_evicted_total { segments_evicted }
-    /// Bytes that [passed the disks by](admission.md) when they arrived, by reason (`unpopular`, `budget`, `slow`).
+    /// Fetched bytes that were [not written to disk](admission.md), by reason (`unpopular`, `budget`, `slow`).
     counter starling_disk_skipped_bytes_total {
         skipped_unpopular(reason = "unpopular"), skipped_budget(reason = "budget"), skipped_slow(reason = "slow"),
     }

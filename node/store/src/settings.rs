@@ -8,22 +8,24 @@ starling_proto::settings! {
     /// The cache has a memory tier and a disk tier. The defaults suit a laptop.
     #[derive(Clone, Debug)]
     pub struct Settings {
-        /// The memory tier uses at most this much, or a [share](sizing.md) such as `"25%"`. The purge table takes up to a
-        /// quarter of it.
+        /// The memory tier uses at most this much, or a [share](sizing.md) such as `"25%"`. Remembered purges
+        /// take up to a quarter of that memory.
         memory_bytes_max: u64 =
             bytes(1 << 20..).default("64MiB").flag("memory", "SIZE").flag_variable("STARLING_MEMORY"),
-        /// The cache uses at most this much of the data directory, or a share such as `"50%"`. With 0, or less than four
-        /// slices, bodies stay in memory and on [other disks](disks.md). The
-        /// cap covers bodies, their index and the purges ([other files](limits.md)). The cache always leaves 128 MiB,
-        /// or a quarter of a small disk, free for the purge logs.
+        /// The cache uses at most this much of the data directory, or a share such as `"50%"`. With 0, or
+        /// less than four times `slice_bytes`, bodies stay in memory and on [other disks](disks.md). The cap
+        /// covers bodies, their index and the purges ([other files](limits.md)). The cache always leaves
+        /// 128 MiB free for the purge logs, or a quarter of the disk if that is less.
         disk_bytes_max: u64 = bytes(..).default("10GiB").flag("disk", "SIZE").flag_variable("STARLING_DISK"),
-        /// The node stores at most this much of a body, and of a larger one only what is asked for by range.
+        /// The node stores at most this much of one body. Of a larger body, it stores only ranges that
+        /// clients request.
         object_bytes_max: u64 = bytes(..).default("16GiB"),
         /// Bodies are fetched, read, checked and evicted in slices of this size. It is a power of two.
         slice_bytes: u32 = bytes::<u32>(4 << 10..64 << 20)
             .rule("this is a power of two", |bytes| bytes.is_power_of_two())
             .default("256KiB"),
-        /// Fills [pass a disk by](admission.md#a-slow-disk) while this many bytes are queued for it.
+        /// While this many bytes wait to be written to a disk, the node
+        /// [stores nothing new there](admission.md#a-slow-disk).
         write_queue_bytes_max: u64 = bytes(1 << 20..).default("16MiB"),
         /// The node keeps this many variants of one key and evicts the oldest.
         variants_max: usize = number(1..=4096).default(64),
@@ -56,20 +58,20 @@ starling_proto::settings! {
     pub struct ShareSettings {
         /// The share is for the service of this name, which may be set later.
         service: String = name().required(),
-        /// All shares together have at most 80.
+        /// The service gets this percentage of each disk. All shares together may have at most 80.
         percent: u64 = number(1..=SHARED_PERCENT_MAX).required(),
     }
 
-    /// The cache uses [these disks](disks.md) beside the data directory. A path alone is short for a table. A reload applies
-    /// changes.
+    /// The cache uses [these disks](disks.md) beside the data directory. You may write a path in place of a
+    /// table, as in `volumes = ["/mnt/a"]`. A reload applies changes.
     #[derive(Clone, Debug, PartialEq)]
     pub struct VolumeSettings {
         /// The node keeps its files in `starling-cache` below this directory, which must exist.
         path: PathBuf = volume_path().required(),
         /// The cache uses at most this much of the disk.
         bytes_max: VolumeSize = VolumeSize::format().default("90%"),
-        /// The node does not use the path while it lies on the file system of `/` or of the data directory, as it does when
-        /// its disk is not mounted.
+        /// The node skips the path while it is on the file system of `/` or of the data directory, as when
+        /// its disk is not mounted. Set `false` for a plain directory.
         own_disk: bool = boolean().default(true),
     }
 }

@@ -40,7 +40,7 @@ starling_proto::settings! {
         gzip: bool = boolean().default(true),
         /// A line waits at most this long for its batch to fill.
         flush as "flush_ms": Duration = duration().default("5s"),
-        /// A batch has at most this size before compression, and at most a quarter of the spool's.
+        /// A batch has at most this size before compression, and at most a quarter of `spool_bytes_max`.
         batch_bytes_max: usize = bytes(1 << 10..=16 << 20).default("4MiB"),
         /// Waiting batches may use this much disk. Beyond it, the node drops the oldest.
         spool_bytes_max: u64 = bytes(16 << 10..).default("256MiB"),

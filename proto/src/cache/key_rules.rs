@@ -9,8 +9,8 @@ crate::settings! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct KeyRules {
         query: QueryRule = flatten().convert(QueryKeys::build),
-        /// The key has the parameters sorted by name, and so has a request whose response is stored. Parameters keep their order if
-        /// their names agree up to a `[`.
+        /// Query parameters are sorted by name in the key, and also for the origin if the node expects to
+        /// store the response. Members of one array, such as `a[y]` and `a[x]`, keep their order.
         sort_query: bool = boolean().default(false),
         /// The values of these request fields are part of the key.
         headers: Vec<HeaderName> = header_name().list(),

@@ -15,12 +15,13 @@ crate::settings! {
         /// The operator's lifetimes for responses that state none. They are chosen like overrides, and outrank the
         /// heuristic and `default_ttl`.
         ttl_defaults: Vec<TtlOverride> = internal(Vec::new),
-        /// No lifetime that the origin states, or that the node guesses, is longer than this. Nor is the origin's
-        /// `stale-while-revalidate`.
+        /// No lifetime that the origin states, or that the node guesses, is longer than this. It also caps
+        /// the origin's `stale-while-revalidate`.
         ttl_max_ms: Option<u64> = millis(..).optional().since(3),
-        /// With `"confirmed"`, a response to [credentials](caching.md#credentials), or one with a guessed lifetime, is
-        /// shared only once the origin has sent the same to a stranger. With `"stated"`, the node follows RFC 9111: it
-        /// believes a stated lifetime whoever asked, and guesses one for any request without credentials.
+        /// A response may be personal if its request had [credentials](caching.md#credentials), or if its
+        /// lifetime is guessed. With `"confirmed"`, the node shares it only after an anonymous request has
+        /// got the same response. With `"stated"`, the node follows RFC 9111: a stated lifetime is enough,
+        /// and so is a guess if the request had no credentials.
         shared: SharingRule = choice(&[("confirmed", SharingRule::Confirmed), ("stated", SharingRule::Stated)]).default("confirmed").since(3),
         /// These cookies are [harmless](rules.md#harmless-cookies) too, like those of analytics: the origin's response
         /// does not depend on them. A trailing `*` is a wildcard.
@@ -29,21 +30,24 @@ crate::settings! {
         overrides_private: bool = internal(|| false),
         /// The service's preset lets sessions reach the cache, so a `default_ttl` in answer to credentials needs a confirmation.
         confirms_default_ttl: bool = internal(|| false),
-        /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). It holds
-        /// once a [stranger's request](caching.md#credentials) has confirmed it. An error gets at most 10 seconds.
+        /// If a response states no lifetime, the node [guesses](caching.md#guesses) this share of the time
+        /// since `Last-Modified` (RFC 9111 section 4.2.2). An error gets at most 10 seconds.
         heuristic_percent: u64 = percent().default(10),
-        /// No heuristic lifetime is longer.
+        /// No lifetime that is guessed from `Last-Modified` is longer than this.
         heuristic_max_ms: u64 = millis(..).default("1d"),
-        /// A `"short"` [guess](caching.md#guesses) is revalidated after a minute. A `"long"` one is fresh for its whole
-        /// lifetime. With `"none"`, each request revalidates. This outranks a preset's choice.
+        /// A response with a [guessed lifetime](caching.md#guesses) is fresh for at most a minute
+        /// (`"short"`), for the whole guess (`"long"`), or never (`"none"`).
         guess: Option<Guess> = choice(&Guess::KEYS).optional().shown("the preset's, or `\"short\"`").since(4),
-        /// This applies when the origin sends no `stale-while-revalidate`, also beside `s-maxage`.
+        /// For this long after a response expires, the node serves it while revalidating it, even if it has
+        /// `s-maxage`. The origin's own `stale-while-revalidate` takes precedence.
         stale_while_revalidate_ms: u64 = millis(..).default(0),
-        /// This applies when the origin sends no `stale-if-error`, also beside `s-maxage`.
+        /// For this long after a response expires, the node serves it if the origin fails, even if it has
+        /// `s-maxage`. The origin's own `stale-if-error` takes precedence.
         stale_if_error_ms: u64 = millis(..).default(0),
         /// The node serves a stale response for this long while the origin is unreachable (RFC 9111 section 4.2.4).
         stale_when_disconnected_ms: u64 = millis(..).default("1d"),
-        /// The node never uses an older object, not even to revalidate it. The value cannot exceed the default.
+        /// The node never uses an older object, not even to revalidate it. The value cannot exceed
+        /// `store.object_lifetime_max`.
         object_lifetime_max_ms: u64 = millis(..).default("30d").shown("`store.object_lifetime_max`"),
         /// The node obeys `Cache-Control` in requests, so any visitor can cause an origin request. It always obeys
         /// `only-if-cached`.
@@ -69,7 +73,8 @@ crate::settings! {
     /// with `Set-Cookie`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TtlOverride {
-        /// The override applies to paths that begin with this in [every reading](caching.md#how-rules-read-a-path).
+        /// The override applies to paths that begin with this,
+        /// [however an origin may decode them](caching.md#how-rules-read-a-path).
         path_prefix: String = url_path().default("/"),
         /// The override applies to these statuses.
         statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl = 0`"),

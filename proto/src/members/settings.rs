@@ -18,7 +18,8 @@ crate::settings! {
         dead_after_ms: u64 = millis(1..).default("6s"),
         /// Nodes that died or left are remembered for this long.
         forget_after_ms: u64 = millis(1..).default("2m"),
-        /// A new owner may fill from the previous owner for this long after the ring changes.
+        /// For this long after nodes join or leave, an object's new owner may fetch it from its previous
+        /// owner.
         previous_ring_ms: u64 = millis(..).default("5m"),
         /// The interval between two summaries of a PoP.
         summary_ms: u64 = internal(|| 2_000),

@@ -20,9 +20,9 @@ crate::settings! {
     /// What a PoP announces, to whom, and when it changes that.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Settings {
-        /// The node announces these service prefixes, at most 32. A PoP sheds each prefix separately, so more prefixes
-        /// allow finer steps. With one prefix and no `providers` it sheds all or nothing, and only above 100 % load and
-        /// if its neighbours have room for all of it.
+        /// The node announces these service prefixes, at most 32. A PoP sheds each prefix separately, so more
+        /// prefixes allow finer steps. With one prefix and no `providers`, a PoP can only shed all its
+        /// traffic. It does so only from 100 % load on, and only if its neighbours have room.
         prefixes: Vec<Prefix> = prefix().list(),
         usual: Attributes = flatten().convert(AttributeKeys::build),
         levels: ShedLevels = flatten(),
@@ -66,13 +66,15 @@ crate::settings! {
         prepends_max: u8 = number(0..=10).default(3),
         /// Each level of shedding also sets one of these communities, the mildest first.
         communities as "level_communities": Vec<Community> = community().list(),
-        /// Set `false` if the routers turn `level_communities` into MED and prepends themselves. The nodes of a PoP
-        /// then keep sharing its traffic while a new level spreads among them.
+        /// Shedding changes the MED and the prepends. Set `false` if your routers derive those from
+        /// `level_communities`. All nodes of a PoP then keep getting traffic while they change to a new level
+        /// one by one.
         attributes as "level_attributes": bool = boolean().default(true),
     }
 
-    /// These keys decide when a PoP sheds traffic and when it restores it. Load is relative to the capacity, so more
-    /// than 100 % is overload.
+    /// These keys decide when a PoP sheds traffic and when it restores it. A node's load is the highest of
+    /// its CPU use and its use of `in_flight_max`, `queue` and `bandwidth_bytes`. More than 100 % is
+    /// overload.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct LoadSettings {
         /// A PoP begins to shed at this load.
@@ -85,17 +87,21 @@ crate::settings! {
         failover_permille as "failover_percent": u64 = permille().default(85),
         /// A PoP sheds after its load has been above `high_percent` for this long.
         shed_after_ms: u64 = millis(..).default("3s"),
-        /// A PoP waits this long between two changes in the same direction, so that the first shows in the load.
+        /// A PoP waits this long between two steps of shedding, so that the first shows in the load. Between
+        /// two steps of restoring it waits twice as long.
         settle_ms: u64 = millis(1..).default("10s"),
         /// A PoP restores traffic after it has shed nothing and stayed below `low_percent` for this long.
         restore_after_ms: u64 = millis(..).default("1m"),
-        /// The estimate of the shed traffic halves in this time, so that the PoP eventually tries to restore it.
+        /// A PoP restores traffic once it expects to have room for it. Its estimate of that traffic halves in
+        /// this time, so a shorter time makes it try sooner.
         shed_decay_half_life_ms: u64 = millis(..).default("5m"),
-        /// A DNS weight, which is 1000 at most, changes by at least this much.
+        /// DNS sends fewer clients to a loaded PoP by lowering its weight from the full 1000. The weight
+        /// changes in steps of at least this size.
         weight_step: u32 = number(1..=1000).default(100),
     }
 
-    /// Flap damping follows RFC 2439. Each reversal adds a penalty of 1000.
+    /// Flap damping follows RFC 2439. Each change from shedding to restoring, or back, adds a penalty of
+    /// 1000.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Damping {
         /// A PoP stops restoring traffic at this penalty.
@@ -108,12 +114,12 @@ crate::settings! {
         ceiling: u32 = number(..).default(12_000),
     }
 
-    /// A node announces a drain to the other nodes and PoPs for three seconds first, so that two drains do not count on
-    /// the same headroom. A forced drain begins at once.
+    /// A node announces a drain to the other nodes and PoPs for three seconds first, so that two drains do
+    /// not rely on the same spare capacity. A forced drain begins at once.
     ///
-    /// A PoP without `prefixes` drains by DNS. It leaves the answers once its neighbours have room, and it is drained
-    /// when its traffic is gone. Resolvers may cache it for another `dns.zones.ttl`. If such a PoP has no neighbour
-    /// and all zones have a `fallback`, that other CDN takes over.
+    /// A PoP without `prefixes` drains by DNS. DNS stops naming it once its neighbours have room, and it is
+    /// drained when its traffic is gone. Resolvers may keep its addresses for another `dns.zones.ttl`. If
+    /// such a PoP has no neighbour and all zones have a `fallback`, that other CDN takes over.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DrainSettings {
         /// A draining route carries this community in addition to graceful shutdown (RFC 8326).
@@ -128,8 +134,9 @@ crate::settings! {
         quiet_in_flight: u64 = number(..).default(0),
     }
 
-    /// A provider acts on communities. With providers, at most 8, a PoP sheds traffic from each one separately. Without
-    /// them it uses MED and prepends towards all alike.
+    /// List the upstream networks, at most 8, that send less traffic when a route carries certain
+    /// communities. A PoP then sheds the traffic of each provider separately. Without this list, it uses MED
+    /// and prepends towards all alike.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Provider {
         /// `failover_pops` refers to the provider by this name.
@@ -156,12 +163,12 @@ crate::settings! {
     /// The load at which one node is full.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Limits {
-        /// The node is full with this many requests in flight.
+        /// The node's load is 100 % with this many requests in flight.
         in_flight as "in_flight_max": u32 = number(1..).default(10_000),
-        /// The node is full when runnable tasks wait this long for a thread.
+        /// The node's load is 100 % when work that is ready to run waits this long for a thread.
         queue_us as "queue_ms": u32 =
             millis(..).map(|ms: u64| ms.max(1).saturating_mul(1_000).try_into().unwrap_or(u32::MAX)).default("20ms"),
-        /// The node is full when it sends this many body bytes per second.
+        /// The node's load is 100 % when it sends this many body bytes per second.
         bytes_per_s as "bandwidth_bytes": u64 = bytes(1..).default("1.25GB"),
     }
 }

@@ -22,10 +22,11 @@ starling_proto::settings! {
     /// The keys of `[acme]` for looking hosts up, and for proving them at other name servers.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DnsSettings {
-        /// The node asks these resolvers where a host and its `_acme-challenge` lead.
+        /// The node looks up a host and its `_acme-challenge` name at these resolvers.
         resolvers: Vec<SocketAddr> =
             Format::new("an IP address, with a port unless that is 53", socket).list().shown("those of `/etc/resolv.conf`"),
-        /// Once the name servers have the record of `rfc2136` or the hook, the node waits this long for their other sites.
+        /// Once the name servers return the TXT record that `rfc2136` or the hook has added, the node waits
+        /// this long, so that the record reaches all their locations.
         delay_ms as "dns_delay_ms": u64 = millis(..=300_000).default("5s"),
         zones as "rfc2136": Vec<UpdatedZone> = tables(),
     }

@@ -28,7 +28,7 @@ impl Collector for RecordMetrics {
         expose! { out;
             /// The size of all services and records. New ones are refused at 12 MiB.
             gauge starling_records_bytes = catalog.bytes();
-            /// Changes that lost to concurrent ones, and are not dismissed.
+            /// Changes that [lost to concurrent ones](records.md), and that nobody has dismissed yet.
             gauge starling_record_conflicts = conflicts(&catalog).len();
         }
     }

@@ -16,7 +16,8 @@ starling_proto::settings! {
         /// The admin API listens on these addresses. Any address other than loopback needs tokens.
         listen as "/node.admin": Vec<SocketAddr> =
             address_in(without_scheme).list_or(&["127.0.0.1:9000"]).flag("admin", "ADDR"),
-        /// An API without tokens answers to these names, to IP addresses and to `localhost`.
+        /// Where the API needs no token, a request's `Host` must be one of these names, an IP address or
+        /// `localhost`. Otherwise it gets 421.
         hosts: Vec<String> = text().map(|host| host.to_ascii_lowercase()).list(),
         tokens: Vec<Token> = tables_of(TokenKeys::build),
     }
@@ -26,13 +27,14 @@ starling_proto::settings! {
     pub struct MetricsSettings {
         /// Clients in these networks may connect. Without any, the port is closed.
         allow: Vec<Prefix> = network().list(),
-        /// Each node listens on this port, at the IP address of `node.mesh`. A standalone node listens at all addresses of
-        /// the first network's family.
+        /// Each node listens on this port, at the IP address of `node.mesh`. A standalone node listens at all
+        /// IPv4 or all IPv6 addresses, depending on the first network in `allow`.
         port: u16 = number(1..=65_535).default(9180),
     }
 
-    /// Without tokens in this file the API is open to all, which is allowed only on loopback. Each token has exactly
-    /// one of `token`, `token_file` and `token_blake3`.
+    /// Without tokens in this file, the API may listen only on loopback, where by default clients
+    /// [need no token](tokens.md#loopback). Each token has exactly one of `token`, `token_file` and
+    /// `token_blake3`.
     #[derive(Clone)]
     struct TokenKeys {
         /// Logs show this name in place of the token. Clients that sign requests (CloudFront, Akamai) use it as their

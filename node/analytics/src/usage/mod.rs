@@ -256,7 +256,7 @@ impl Collector for Meter {
         expose! { out;
             /// Requests in this calendar month at all nodes, for a service with a monthly limit or alert.
             gauge starling_usage_month_requests = By("service", watched().map(|(name, totals)| (name, totals.requests)));
-            /// Body bytes in this calendar month at all nodes, for such a service.
+            /// Body bytes in this calendar month at all nodes, for a service with a monthly limit or alert.
             gauge starling_usage_month_bytes = By("service", watched().map(|(name, totals)| (name, totals.bytes)));
             /// Size of a service's served files, functions and key-value data.
             gauge starling_usage_storage_bytes =

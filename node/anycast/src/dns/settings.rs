@@ -38,8 +38,8 @@ starling_proto::settings! {
     pub struct ZoneSettings {
         /// The zone has this name, such as `"cdn.example."`.
         name: String = text().required(),
-        /// These names lead to the PoPs. They are relative to the zone: `www`, `a.b`, `*.b`, `*` for all others, and
-        /// `@` for the apex.
+        /// These names resolve to the addresses of the PoPs. They are relative to the zone: `www`, `a.b`,
+        /// `*.b`, `*` for all others, and `@` for the apex.
         names: Vec<String> = text().list_or(&["*"]),
         nameservers: Vec<NameserverSettings> = tables(),
         /// The SOA record has this mailbox, written as a name.
@@ -52,8 +52,8 @@ starling_proto::settings! {
         zone_ttl_s: u32 = seconds(..).default("1h"),
         /// Negative answers have this TTL (RFC 2308 section 5).
         negative_ttl_s: u32 = seconds(..).default("1m"),
-        /// When no PoP is available, the answer is a CNAME to this name at another CDN. Without the key, and at the
-        /// apex, the answer has the addresses of the PoPs regardless.
+        /// When no PoP is available, the answer is a CNAME to this name at another CDN. Without the key, and
+        /// at the apex, the answer has addresses of PoPs although none is available.
         fallback: Option<String> = text().optional(),
         /// An answer names at most this many PoPs.
         pops_max: usize = number(1..=32).default(1),
@@ -65,7 +65,8 @@ starling_proto::settings! {
         records: Vec<RecordSettings> = tables(),
     }
 
-    /// These are the other records of the zone. `*` does not cover a name that has one.
+    /// These are the other records of the zone. A name that has such a record is not covered by `*` in
+    /// `names`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RecordSettings {
         /// The record has this name, written as in `names`.
@@ -88,8 +89,9 @@ starling_proto::settings! {
         addresses: Vec<IpAddr> = ip().list(),
     }
 
-    /// Response rate limiting protects against reflection over UDP. The default is enough for a resolver that asks for
-    /// 400,000 client networks every 20 s. A reply above the limit has no records.
+    /// Response rate limiting protects against reflection over UDP. It counts by *block*, the network from
+    /// which a query comes. The default is enough for a resolver that asks for 400,000 client networks every
+    /// 20 s. A reply above the limit has no records.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RateSettings {
         /// One block of clients gets this many replies per second; 0 means no limit.

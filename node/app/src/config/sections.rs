@@ -34,8 +34,8 @@ starling_proto::settings! {
         disks: store::DiskSettings = flatten(),
         buckets: bucket::Settings = table(),
         services: Vec<ServiceSettings> = tables(),
-        /// These [rules](rules.md) apply to all services, before their own. They have the keys of `[[services.rules]]`, except
-        /// for those of origins.
+        /// These [rules](rules.md) apply to all services, before their own. They have the keys of
+        /// `[[services.rules]]`, except for `origins`, `origin` and `health`.
         rules: Arc<[Arc<Rule>]> = Rule::list(),
         lists: lists::Settings = flatten(),
         geo_source: lists::GeoSource = flatten(),
@@ -109,15 +109,17 @@ starling_proto::settings! {
     pub struct RequestsSettings {
         /// With `false` the node keeps none, and forgets those that it has.
         keep: bool = boolean().default(true),
-        /// They take this much memory, and at most a 256th of the node's limit.
+        /// The recent requests take at most this much memory, and at most a 256th of the node's
+        /// [memory limit](memory.md).
         memory_bytes_max: u64 = bytes(1 << 20..=256 << 20).default("16MiB"),
     }
 
     /// The certificate that `front` loads for the listeners of `admin`.
     #[derive(Debug)]
     struct AdminTls {
-        /// With this PEM certificate chain, the admin listeners also speak TLS. Callers on other machines must then use
-        /// it, except for `/healthz` and `/readyz`. Cleartext stays allowed on the node's machine.
+        /// With this PEM certificate chain, the admin listeners also speak TLS. Callers on other machines
+        /// must then use TLS, except for `/healthz` and `/readyz`. Cleartext stays allowed on the node's
+        /// machine.
         cert as "admin.cert_file": Option<PathBuf> = file().optional(),
         /// This PEM file holds the private key of `cert_file`.
         key as "admin.key_file": Option<PathBuf> = file().optional(),

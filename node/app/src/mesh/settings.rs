@@ -35,16 +35,17 @@ starling_proto::settings! {
         link: link::Settings = flatten(),
         gossip: gossip::Settings = flatten(),
         edge: edge::MeshSettings = flatten(),
-        /// This file holds the cluster's public key, from `starling cluster init`. Without it the mesh is open, and
-        /// limited to loopback.
+        /// This file holds the cluster's public key, from `starling cluster init`. Without it the mesh admits
+        /// any node, and is limited to loopback.
         admission as "/node.cluster_key_pub": Admission =
             file().try_map(cluster_key).computed("", || Admission::Open).flag("cluster-key-pub", "FILE"),
         /// This file holds the node's ticket, from `starling cluster admit`. The ticket must state the same `name`,
         /// `region` and `pop`. The log and the status warn 30 days before it expires, and
         /// `starling_ticket_end_time_seconds` has the time. A reload reads a new ticket.
         ticket as "/node.ticket": Option<PathBuf> = file().optional().flag("ticket", "FILE"),
-        /// This file holds the cluster's secret key. A node with it signs its own ticket, and needs neither `ticket` nor
-        /// `cluster_key_pub`. It also [admits machines](joining.md#invites) and renews their tickets.
+        /// This file holds the cluster's secret key. A node that has the key signs its own ticket, and needs
+        /// neither `ticket` nor `cluster_key_pub`. That node also [admits machines](joining.md#invites) and
+        /// renews their tickets.
         cluster_key as "/node.cluster_key": Option<ClusterKey> = file()
             .try_map(|file| ClusterKey::read(&file).map_err(|error| error.to_string()))
             .optional()

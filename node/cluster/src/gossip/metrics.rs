@@ -10,7 +10,7 @@ counters! {
 
     /// Open gossip connections.
     gauge starling_gossip_connections { connections }
-    /// 1 while the node hears of other PoPs through the delegates of its own.
+    /// 1 while the node gets the gossip of other PoPs through the delegates of its own PoP.
     gauge starling_gossip_following { is_following }
     /// Gossip connections refused because the node was unknown or a limit was reached.
     counter starling_gossip_connections_refused_total { connections_refused }

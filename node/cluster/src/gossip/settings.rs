@@ -20,10 +20,11 @@ starling_proto::settings! {
         /// The node owns a share of its PoP's objects in proportion to this weight.
         weight as "/node.weight": u16 = number(1..=1000).default(100).flag("weight", "N"),
         members: members::Settings = flatten(),
-        /// The node keeps gossip connections to this many nodes of other PoPs. If those have more nodes, the mesh is large:
-        /// each PoP's two [delegates](large-meshes.md) share these connections, and its other nodes have none.
+        /// The node keeps gossip connections to this many nodes of other PoPs. If the other PoPs together
+        /// have more nodes, only two [delegates](large-meshes.md) of each PoP keep such connections.
         connections_target: usize = number(1..=100_000).default(24),
-        /// The node reads this many gossip messages per second from one author.
+        /// The node accepts this many gossip messages per second from each other node, and ignores further
+        /// ones.
         messages_per_s_max: u32 = number(1..=1_000_000).default(50),
         /// The swarm has the same limit as the link.
         connections_max: usize = internal(|| 0),

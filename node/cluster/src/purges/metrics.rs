@@ -18,13 +18,13 @@ counters! {
     /// Only nodes in a mesh export these.
     pub(super) struct Counters {}
 
-    /// Pushes of log entries to another node, by whether it answered.
+    /// Pushes of entries of a region's log to another node, by whether it answered.
     counter starling_log_pushes_total { pushes(answered = "yes"), pushes_failed(answered = "no") }
-    /// Log entries pushed or relayed to other nodes.
+    /// Entries of a region's log that were pushed or relayed to other nodes.
     counter starling_log_entries_pushed_total { entries_pushed }
-    /// Anti-entropy rounds with another node, by whether this node had all entries at the end.
+    /// Comparisons of the regions' logs with another node, by whether this node had all entries at the end.
     counter starling_log_comparisons_total { comparisons(level = "yes"), comparisons_failed(level = "no") }
-    /// Batches of log entries from other nodes, by whether they were applied.
+    /// Batches of entries of a region's log from other nodes, by whether they were applied.
     counter starling_log_batches_total { batches_applied(taken = "yes"), batches_refused(taken = "no") }
     /// Times that the catalog gained services or records by a merge with another node's, and not from a log.
     counter starling_catalog_merges_total { catalogs_merged }

@@ -14,28 +14,30 @@ starling_proto::settings! {
     pub struct Settings {
         /// A new region forms its Raft group when this many of its nodes see each other.
         ///
-        /// `region_expect` matters only at the first start of a region and must be the same on all its nodes. An
-        /// existing group admits later nodes regardless. If the value exceeds the number of nodes, the group never
-        /// forms: the region serves requests but accepts no purge, and `starling status` says what it waits for.
-        /// Without the key, a node that has no `peers` forms a group after 9 s, and a node that has some waits until
-        /// it meets another; `1` lets it begin alone. If the key is missing or too small, nodes that cannot reach each
-        /// other may form two groups. When these meet, one log is discarded and the objects fetched under it are
-        /// revalidated.
+        /// `region_expect` matters only at the first start of a region and must be the same on all its nodes.
+        /// An existing group admits later nodes regardless. If the value exceeds the number of nodes, the
+        /// group never forms: the region serves requests but accepts no purge, and `starling status` says
+        /// what it waits for. Without the key, a node that has no `peers` forms a group after 9 s, and a node
+        /// with `peers` waits until it meets another node. With `1`, it begins alone. If the key is missing
+        /// or too small, nodes that cannot reach each other may form two groups. When these meet, one log is
+        /// discarded and the objects fetched under it are revalidated.
         expect as "/node.region_expect": Option<usize> = number(1..=65_535).optional().flag("region-expect", "N"),
         /// The group has at most this many voters, an odd number. Five survive the loss of two. With more voters, every
         /// purge waits for more disks.
         voters_max: usize = number::<usize>(1..=9)
             .rule("this is an odd number: one more voter survives no more losses", |voters| voters % 2 == 1)
             .default(5),
-        /// The leader sends a heartbeat after one to one and a half of this time. A later answer counts too.
+        /// The leader sends heartbeats at intervals of 1 to 1.5 times this value.
         heartbeat as "heartbeat_ms": Duration = duration().default("250ms"),
         /// This is the election timeout, at least three heartbeats. Each node adds up to 20 % at random. It
-        /// should be five round trips between the region's voters or more, so the default suits up to 400 ms. A
-        /// shorter one causes needless elections, which delay purges. With a long one, a dead leader delays them.
+        /// should be five round trips between the region's voters or more, so the default suits up to 400 ms.
+        /// Too short a timeout causes needless elections, and too long a timeout replaces a dead leader late.
+        /// Both delay purges.
         election as "election_ms": Duration = duration().default("2s"),
-        /// A node trusts for this long, from 1 s to 1 h, that it knows the purges of every region. A purge that waits
-        /// for `fenced` waits no longer. A node that is cut off for longer revalidates hits of services with `freshness
-        /// = "strict"`. If nodes differ in this value, one may count as fenced while it still trusts its cache.
+        /// A node that is cut off from a region for this long, from 1 s to 1 h, assumes that it has missed
+        /// purges. It then revalidates hits of services with `freshness = "strict"`. This time also bounds
+        /// the wait of `starling purge --wait fenced`. If nodes differ in this value, such a purge may
+        /// complete while a node still serves the old copy.
         fence as "fence_ms": Duration = duration().default("5s"),
         /// A node that has been absent for this long leaves the [roster](mesh.md#the-roster), and its place as a voter.
         absent_max as "absent_max_ms": Duration = duration().default("7d"),

@@ -281,7 +281,7 @@ impl Collector for RosterManager {
         expose! { out;
             /// Problems of the mesh that this node reports, by the name of their alert.
             gauge starling_mesh_problems = By("kind", counts);
-            /// Learners that shield this region beside its voters.
+            /// Learners that [act as shields](large-meshes.md#shields) in addition to the region's voters.
             gauge starling_region_added_shields = self.added_shields().len();
         }
     }

@@ -41,8 +41,9 @@ starling_proto::settings! {
     /// When the node [sheds misses](protection.md#overload). Its keys are in `[limits]`.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct OverloadSettings {
-        /// This many requests may wait for a response from a peer or an origin. From half of that on, the node [refuses
-        /// the misses](protection.md#overload) of the heaviest networks.
+        /// This many requests may wait for a response from a peer or an origin. From half of this number on,
+        /// the node [refuses misses](protection.md#overload), first those of the client networks that cause
+        /// the most.
         misses_max as "limits.misses_max": usize = number(16..)
             .computed("[by cores and memory](sizing.md#defaults)", || Machine::current().scale(8_192, 1 << 20)),
     }

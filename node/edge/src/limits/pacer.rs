@@ -33,7 +33,7 @@ counters! {
 
     /// Body bytes that had to wait for a rule's [`bandwidth`](protection.md#bandwidth) or for `limits.output_rate_max`.
     counter starling_bandwidth_delayed_bytes_total { delayed_bytes }
-    /// Requests that were refused because their key had all its `parallel` downloads.
+    /// Requests that were refused because they exceeded `parallel` in a rule's `bandwidth`.
     counter starling_bandwidth_refused_total { refused }
 }
 

@@ -43,7 +43,7 @@ counters! {
 
     /// Requests for the [published keys](jwt.md#keys) of tokens.
     counter starling_jwt_key_fetches_total { fetches }
-    /// Those of them that brought no keys.
+    /// Requests for the published keys of tokens that brought no keys.
     counter starling_jwt_key_fetch_failures_total { failures }
 }
 

@@ -21,7 +21,7 @@ starling_proto::settings! {
     pub struct Replacement {
         /// Each occurrence of these bytes is replaced.
         text: String = text().rule("it has 1 to 1,024 bytes", |text| (1..=TEXT_BYTES_MAX).contains(&text.len())).required(),
-        /// This takes its place.
+        /// This text replaces each occurrence.
         with: String = text().required(),
     }
 }

@@ -14,15 +14,17 @@ use crate::settings::{EditKeys, HeaderEdit};
 const DAY_MS: u64 = 24 * 3_600_000;
 
 starling_proto::settings! {
-    /// The rule [limits the rate](protection.md#rate-limits) of the requests that it matches.
+    /// The rule [limits the rate](protection.md#rate-limits) of the requests that it matches. It counts them
+    /// in groups, by default one for each client address.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Limit {
-        /// Each key may send this many requests in one period.
+        /// Each group may have this many requests in one period.
         requests: u32 = number(1..).required(),
         /// This is the period.
         per: u32 = millis(10..=7 * DAY_MS).default("1s"),
-        /// Requests count together if they agree in all of these: `"ip"` (IPv6: the /64), `"ip/24"`, `"ip/24/48"`,
-        /// `"country"`, `"asn"`, `"header:NAME"`, `"cookie:NAME"`, `"arg:NAME"`, or an expression.
+        /// Requests form one group if they agree in all of these: `"ip"` (IPv6: the /64), `"ip/24"`,
+        /// `"ip/24/48"`, `"country"`, `"asn"`, `"header:NAME"`, `"cookie:NAME"`, `"arg:NAME"`, or an
+        /// expression.
         by: Vec<KeyPart> = text().try_map(KeyPart::parse).list_or(&["ip"]),
         /// The limit counts and refuses all `"requests"`, or only `"misses"`.
         is_of_misses as "count": bool = choice(&[("requests", false), ("misses", true)]).default("requests"),
@@ -30,9 +32,10 @@ starling_proto::settings! {
         statuses: Vec<u16> = number(200..=599).list().shown("all"),
         /// The count is shared by one `"node"`, the `"pop"` or the `"mesh"`.
         scope: Scope = choice(&[("node", Scope::Node), ("pop", Scope::Pop), ("mesh", Scope::Mesh)]).default("pop"),
-        /// A key that exceeds the limit is refused for this long.
+        /// A group that exceeds the limit is refused for this long.
         penalty_ms: u32 = millis(0..=30 * DAY_MS).default(0),
-        /// The client's address also enters this [list](lists.md) on all nodes, for `penalty`.
+        /// The address of a client that exceeds the limit is added to this [list](lists.md) on all nodes, for
+        /// the time of `penalty`.
         list: Option<String> = text().try_map(|name| list::check_name(&name).map(|()| name)).optional(),
         /// A refusal has this status.
         status: StatusCode = number::<u16>(400..=599).map(status).default(429),
@@ -44,13 +47,14 @@ starling_proto::settings! {
     /// The rule [limits the bytes](protection.md#bandwidth) of the responses that it matches, at each node.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Bandwidth {
-        /// The responses of one key together get so many bytes a second.
+        /// The responses of one group (see `by`) together get this many bytes a second.
         rate: Option<u64> = bytes(1_024..).optional().shown("no limit"),
-        /// A key that has been idle gets so many bytes at once. They come back at `rate`.
+        /// A group that has been idle gets this many bytes at full speed. The allowance refills at `rate`.
         burst: u64 = bytes(..).default(0),
-        /// A key may have so many requests in progress. A further one gets 429.
+        /// A group may have this many requests in progress. A further one gets 429.
         parallel: Option<u32> = number(1..).optional().shown("no limit"),
-        /// Requests have one key if they agree in all of these, as for a `limit`. With `[]`, all have the same.
+        /// Requests form one group if they agree in all of these, as for a `limit`. With `[]`, all requests
+        /// form one group.
         by: Vec<KeyPart> = text().try_map(KeyPart::parse).list_or(&["ip"]),
     }
     then Self::check;
@@ -73,7 +77,8 @@ starling_proto::settings! {
         /// The node sends a GET with the client's fields to this URL. A 2xx admits the request, and any other response goes
         /// to the client.
         url: Uri = parsed("a URL").required(),
-        /// These fields of a 2xx replace those of the request, and become part of the cache key. No client can set them, for any path.
+        /// These fields of a 2xx replace those of the request, and become part of the cache key. The node
+        /// removes a client's own fields of these names on every path of the service.
         copy_headers: Vec<HeaderName> = header_name().list(),
         /// The server has this long to answer. After that the client gets 503.
         timeout as "timeout_ms": std::time::Duration = duration().default("10s"),

@@ -55,11 +55,12 @@ starling_proto::settings! {
     /// The request needs a [client certificate](client-certificates.md), and gets 403 without one. Set `ca` or `ca_file`.
     #[derive(Clone, Debug, PartialEq)]
     pub struct ClientCert {
-        /// These are the certificates of the authorities that may issue it, in PEM.
+        /// This PEM text holds the certificates of the authorities that may issue client certificates.
         ca: Option<String> = text().secret().try_map(|text| authorities_in(&text).map(|_| text)).optional(),
-        /// They are read from this file, at each start and reload.
+        /// The authorities' certificates are read from this file, at each start and reload.
         ca_file: Option<PathBuf> = file().optional(),
-        /// The origin gets the certificate in `Client-Cert`, and each certificate has its own objects in the cache. That also holds while a rule reads the header.
+        /// The origin gets the certificate in `Client-Cert`, and each certificate has its own objects in the
+        /// cache. `false` has no effect if a rule reads `Client-Cert`.
         forward: bool = boolean().default(true),
     }
     then Self::check;

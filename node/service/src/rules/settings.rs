@@ -144,7 +144,8 @@ starling_proto::settings! {
         redirect: Option<Template> = template().optional(),
         /// The redirect has this status: 301, 302, 303, 307 or 308.
         redirect_status: StatusCode = redirect_status(),
-        /// The node looks the request up in this [list of redirects](redirects.md). The rule applies only if that has one for it.
+        /// The node looks the request up in this [list of redirects](redirects.md). The rule applies only if
+        /// the list has an entry for the request.
         redirect_list: Option<String> = text().try_map(|name| list::check_name(&name).map(|()| name)).optional().since(redirects::LEVEL),
         /// The origin is asked for this [target](rules.md#redirects-and-rewrites). Purges may name either URL.
         rewrite: Option<Template> = template().optional(),
@@ -153,11 +154,14 @@ starling_proto::settings! {
         unset: Vec<Unset> = choice(&Unset::KEYS).list().since(3),
         /// The request bypasses the cache. `false` undoes the bypass of an earlier rule in the same list.
         bypass: bool = boolean().default(false),
-        /// The request bypasses the cache if the origin would get [credentials](caching.md#credentials) of its visitor.
+        /// The request bypasses the cache if the origin would get the visitor's
+        /// [credentials](caching.md#credentials), such as a session cookie.
         bypass_credentials: bool = boolean().default(false).since(4),
-        /// Requests with these methods only read, so they are [cached by their body](caching.md#post-and-options).
+        /// Responses to these methods are [cached](caching.md#post-and-options), with the request's body in
+        /// the key. Use it only for requests that change nothing.
         cache_methods: Vec<Method> = choice(&[("POST", &Method::POST), ("OPTIONS", &Method::OPTIONS)]).map(Method::clone).list().since(3),
-        /// Whether the node [undoes the origin's `Content-Encoding`](compression.md#what-the-origin-has-compressed) for a client that does not accept it.
+        /// The node [undoes the origin's `Content-Encoding`](compression.md#what-the-origin-has-compressed)
+        /// for a client that does not accept it.
         decode: Option<bool> = boolean().optional().shown("unless the response is a download").since(3),
         /// `false` keeps the response out of the cache. The condition may read the response.
         store: bool = boolean().default(true).since(2),
@@ -167,13 +171,16 @@ starling_proto::settings! {
         default_ttl_ms: Option<u64> = millis(..).optional().since(2),
         /// No lifetime that the origin states, or that the node guesses, is longer than this.
         ttl_max_ms: Option<u64> = millis(..).optional().since(3),
-        /// A [guessed lifetime](caching.md#guesses) is `"short"` or `"long"`, or there is `"none"`.
+        /// A response with a [guessed lifetime](caching.md#guesses) is fresh for at most a minute
+        /// (`"short"`), for the whole guess (`"long"`), or never (`"none"`).
         guess: Option<Guess> = choice(&Guess::KEYS).optional().since(4),
-        /// An expired response is served for this long while it is revalidated or the origin fails, unless the origin
-        /// states such times or forbids it.
+        /// An expired response is served for this long while it is revalidated or the origin fails, unless
+        /// the origin forbids that. The origin's own `stale-while-revalidate` and `stale-if-error` take
+        /// precedence.
         grace_ms: Option<u64> = millis(..).optional().since(2),
-        /// The bytes of a URL never change, so its [blocks](large-files.md#versions) are joined whatever their validators
-        /// say. This sets no lifetime.
+        /// You promise that the bytes of a URL never change. The node then
+        /// [joins ranges](large-files.md#versions) of the file even if their `ETag` or `Last-Modified`
+        /// differs. This sets no lifetime.
         immutable: bool = boolean().default(false).since(2),
         /// `ttl` and `default_ttl` apply to these statuses.
         ttl_statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl = 0`"),
@@ -181,7 +188,8 @@ starling_proto::settings! {
         ignore_no_cache: bool = boolean().default(false),
         /// Browsers get this lifetime in `Cache-Control`, except for errors and for `private` or `no-store` responses.
         browser_ttl_ms: Option<u64> = millis(..).optional(),
-        /// The response has this [urgency](priorities.md), whatever the client and the origin name. 0 is sent first.
+        /// The response has this [urgency](priorities.md), whatever priority the client or the origin asks
+        /// for. 0 is sent first.
         urgency: Option<u8> = number(0..=7).optional().since(3),
         /// The values of these expressions are part of the cache key.
         key: Vec<Expression> = expression().list(),
@@ -191,16 +199,16 @@ starling_proto::settings! {
         query_deny: Option<Vec<String>> = text().list().convert(|names, _| Some(names)).since(2),
         /// Responses that are fetched from now on can be purged by these tags.
         tags: Vec<String> = text().rule("a tag has no spaces or commas", is_tag).list(),
-        /// A response to a request with [credentials](caching.md#credentials) is shared once a stranger's request has got the
-        /// same (`"confirmed"`), or whenever the origin has `"stated"` a lifetime, as in RFC 9111. Two more values also share
-        /// [responses to `Authorization`](mirrors.md#authorised-responses): with `"everybody"`, or with the visitors whom the
-        /// origin has `"checked"` by a HEAD request.
+        /// This decides who gets a cached response to a request with [credentials](caching.md#credentials).
+        /// `"confirmed"` and `"stated"` work as in `policy.shared`. `"everybody"` shares even
+        /// [responses to `Authorization`](mirrors.md#authorised-responses) with all visitors. `"checked"`
+        /// shares them with each visitor whose credentials the origin accepts in a HEAD request.
         shared: Option<Sharing> = choice(&[
             ("confirmed", Sharing::Confirmed), ("stated", Sharing::Stated),
             ("everybody", Sharing::Everybody), ("checked", Sharing::Checked),
         ]).optional().since(2).values_since([("stated", 3), ("confirmed", 3)]),
         /// A response keeps these fields of the [redirect that the node has followed](mirrors.md#redirects).
-        /// `"cache-control"` stands for its lifetime.
+        /// With `"cache-control"`, the response gets the redirect's lifetime.
         keep_from_redirect: Vec<HeaderName> = header_name().rule("this field must come from the storage", may_be_kept).list().since(2),
         replace: Vec<Replacement> = tables().since(2),
         /// The node applies these edits, in order, to the request to the origin.
@@ -219,8 +227,9 @@ starling_proto::settings! {
         drop_query: Option<Vec<Wildcard>> = names(),
         limit: Option<Limit> = optional_table(),
         bandwidth: Option<Bandwidth> = optional_table().since(2),
-        /// Clients must pass a [challenge](protection.md#the-challenge): for misses while the origin is under
-        /// `"pressure"` (or `true`), for all `"misses"`, or `"always"`.
+        /// Clients must pass a [challenge](protection.md#the-challenge): for every request (`"always"`), for
+        /// misses (`"misses"`), or for misses while the origin is slow, failing or overloaded (`"pressure"`
+        /// or `true`).
         challenge: Option<Challenge> = choice(&[
             ("pressure", Some(Challenge::Pressure)), ("misses", Some(Challenge::Misses)), ("always", Some(Challenge::Always)),
             ("true", Some(Challenge::Pressure)), ("false", None),
@@ -228,7 +237,8 @@ starling_proto::settings! {
         /// These requests are [exempt](protection.md#exemptions) from the rule's challenge. With `[]`, none is.
         challenge_exempt: Option<Vec<Exemption>> = choice(&Exemption::ALL.map(|exemption| (exemption.as_str(), exemption)))
             .list().convert(|exemptions, _| Some(exemptions)).shown("depends on `challenge`").since(3),
-        /// The service's [firewall](waf.md#rules) is `"off"` for the request, or only set to `"detect"`.
+        /// The service's [firewall](waf.md#rules) skips the request (`"off"`), or records an attack without
+        /// blocking it (`"detect"`).
         waf: Option<Mode> = choice(&[("off", Mode::Off), ("detect", Mode::Detect)]).optional(),
         signed: Option<Signatures> = optional_table(),
         basic_auth: Option<BasicAuth> = optional_table(),
@@ -238,12 +248,13 @@ starling_proto::settings! {
         /// The firewall is skipped, and so are the refusals, limits, authentications, signatures and challenges of the later
         /// rules in the same list.
         skip_protection: bool = boolean().default(false).since(2),
-        /// With `false`, a guard or bypass judges only the path that reaches its rule, and a rewrite gives the request no
-        /// [further name](guards.md).
+        /// Guards and bypasses check [every URL of a request](guards.md), before and after rewrites. With
+        /// `false`, a guard or bypass checks only the path that reaches it. On a rewrite, `false` hides the
+        /// new path from earlier rules and the old path from later ones.
         every_name: bool = boolean().default(true).since(2),
         /// The later rules of the same list are skipped.
         last: bool = boolean().default(false),
-        /// The rule only counts its matches and names itself in the access log.
+        /// The rule's actions do not run. Its matches are counted, and the access log names the rule.
         log_only: bool = boolean().default(false),
         source: Source = internal(|| Source::Written),
         /// The meaning of `ttl` and its kin.

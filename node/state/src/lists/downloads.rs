@@ -54,7 +54,7 @@ starling_proto::settings! {
     pub struct GeoSource {
         /// One node [downloads](settings.md#geoip-files) up to four MMDB files for the mesh, as `.mmdb`, `.mmdb.gz` or `.tar.gz`.
         urls as "geo.urls": Vec<String> = text().try_map(|url| check_source(&url).map(|()| url)).list(),
-        /// It does so at this interval.
+        /// The `urls` are fetched again at this interval.
         refresh_ms as "geo.refresh_ms": u64 = millis(REFRESH_MS_MIN..).default("7d"),
     }
     then Self::check;

@@ -21,7 +21,8 @@ starling_proto::settings! {
     }
     then Self::check;
 
-    /// Rules read a [list](lists.md) as `$NAME`. It has these entries beside those that are added at run time.
+    /// Rules read a [list](lists.md) as `$NAME`. The list has the entries below, and those that are added at
+    /// run time.
     #[derive(Clone, Debug)]
     pub struct ListSettings {
         /// The name has letters, digits and `_`.
@@ -32,7 +33,7 @@ starling_proto::settings! {
         file: Option<PathBuf> = file().optional(),
         /// One node fetches more entries from these URLs for the whole mesh.
         urls: Vec<String> = text().try_map(|url| check_url(&url).map(|_| url)).list(),
-        /// It does so at this interval.
+        /// The `urls` are fetched again at this interval.
         refresh_ms: u64 = millis(REFRESH_MS_MIN..).default("1h"),
     }
     then Self::check;

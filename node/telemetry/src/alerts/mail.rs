@@ -46,7 +46,8 @@ starling_proto::settings! {
         username: Option<String> = text().optional(),
         /// The node logs in with this password.
         password: Option<String> = text().secret().optional(),
-        /// The node demands STARTTLS of an `smtp://` server.
+        /// The node demands STARTTLS of an `smtp://` server. By default it does so unless the server is on
+        /// loopback.
         starttls: Option<bool> = boolean().optional().shown("except on loopback"),
         /// The node trusts these PEM certificates in addition to those of the system.
         ca_file: Option<PathBuf> = file().optional(),

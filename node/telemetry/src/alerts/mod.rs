@@ -47,13 +47,15 @@ pub use self::{
 use super::{Endpoint, Peers, endpoint::Health, settings::EndpointKeys};
 
 starling_proto::settings! {
-    /// With `url`, the mesh sends all [alerts](alerts.md) to a webhook. The thresholds also hold for mails, and for the recipients of a service.
+    /// With `url`, the mesh sends all [alerts](alerts.md) to a webhook. Omit `url` to set only the
+    /// thresholds, which also hold for mails and for the recipients of a service.
     #[derive(Clone, Debug)]
     pub struct Settings {
         endpoint: Endpoint = flatten().convert(EndpointKeys::build_if_any),
         /// The rules are evaluated at this interval.
         interval as "interval_ms": Duration = duration().default("10s"),
-        /// The body holds only `text`, for chat tools that refuse other members, such as Google Chat.
+        /// The webhook's JSON has only the field `text`, for chat tools that refuse other fields, such as
+        /// Google Chat.
         text_only: bool = boolean().default(false),
         thresholds: Thresholds = flatten(),
     }
@@ -200,7 +202,7 @@ impl Alerts {
             counter starling_alerts_webhook_failures_total = &self.health.failures;
             /// Notifications that a mail server or the webhook of a service accepted from this node.
             counter starling_alerts_deliveries_total = &self.deliveries;
-            /// Notifications that one of those did not accept.
+            /// Notifications that a mail server or the webhook of a service did not accept.
             counter starling_alerts_delivery_failures_total = &self.failed_deliveries;
         }
     }

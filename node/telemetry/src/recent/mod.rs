@@ -94,9 +94,9 @@ impl Recent {
         expose! { out;
             /// Requests that the node keeps for searches.
             gauge starling_recent_requests = By("kind", by_kind().map(|(kind, usage)| (kind, usage.requests)));
-            /// How far they reach back.
+            /// Age of the oldest request that the node keeps for searches.
             gauge starling_recent_requests_age_seconds = By("kind", by_kind().map(|(kind, usage)| (kind, age(usage.oldest))));
-            /// The memory that they take.
+            /// Memory of the requests that the node keeps for searches.
             gauge starling_recent_requests_bytes = kinds.iter().map(|usage| usage.bytes).sum::<usize>();
         }
     }

@@ -37,12 +37,12 @@ starling_proto::settings! {
     /// With this table, which may be empty, the router detects a frozen node by BFD, long before the hold time ends.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Settings {
-        /// Both sides send packets at this interval. A busy machine is sometimes 300 ms late, and a false alarm costs
-        /// more than slow detection.
+        /// Both sides send packets at this interval. Avoid shorter intervals, which cause false alarms on a
+        /// busy machine.
         interval_ms: u32 = millis(10..=60_000).default("300ms"),
         /// A side counts as down after this many missed packets.
         multiplier: u8 = number(1..=50).default(3),
-        /// The node reports itself as down when its runtime has stalled for this long.
+        /// The node reports itself as down when the threads that serve requests have stalled for this long.
         stall_ms: u64 = millis(500..=600_000).default("2s"),
         /// The router uses multihop BFD. BIRD does so within an AS unless the session is `direct`.
         multihop: bool = boolean().default(false),
