@@ -1,12 +1,9 @@
 // The servers that answer over HTTP/3. All run on the first core, and have the same files and certificate.
 
-import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { openSync, readFileSync, writeFileSync } from 'node:fs';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { CERT_FILE, HOST, KEY_FILE } from '../pages/certificate.mjs';
-import { shell } from '../pages/processes.mjs';
+import { configureNode } from '../pages/node.mjs';
+import { shell, startProgram } from '../pages/processes.mjs';
 
 /**
  * @typedef {{name: string, isPeer: boolean, configure: (port: number) => string[]}} Program
@@ -17,7 +14,6 @@ export const ADDRESS = '127.0.0.1';
 export const FILES_DIR = 'files';
 export const ORIGIN_PORT = 8080;
 
-const START_TIMEOUT_MS = 30_000;
 /** Linux counts CPU time in hundredths of a second. */
 const TICKS_PER_SECOND = 100;
 
@@ -34,18 +30,9 @@ export function node(name, binary) {
 
 /** @type {(program: Program, port: number) => Promise<Server>} */
 export async function start(program, port) {
-  const logFile = `${port}.log`;
-  const log = openSync(logFile, 'w');
-  const child = spawn('taskset', ['--cpu-list', '0', ...program.configure(port)], { stdio: ['ignore', log, log] });
-  await once(child, 'spawn');
-  assert(child.pid);
-
-  const deadline = Date.now() + START_TIMEOUT_MS;
-  while (!shell(`ss --no-header --udp --listening sport = :${port}`)) {
-    assert(child.exitCode === null && Date.now() < deadline, `${program.name} did not start:\n${readFileSync(logFile, 'utf8')}`);
-    await sleep(50);
-  }
-  return { ...program, port, pid: child.pid };
+  const command = ['taskset', '--cpu-list', '0', ...program.configure(port)];
+  const isListening = async () => shell(`ss --no-header --udp --listening sport = :${port}`) !== '';
+  return { ...program, port, pid: await startProgram(program.name, command, `${port}.log`, isListening) };
 }
 
 /**
@@ -60,26 +47,7 @@ export function cpuSeconds({ pid }) {
 
 /** @type {(binary: string, port: number) => string[]} */
 function starling(binary, port) {
-  const config = `
-[node]
-name = "hits"
-data = "node-${port}"
-http = ["${ADDRESS}:0"]
-https = ["${ADDRESS}:${port}"]
-admin = ["${ADDRESS}:0"]
-cert = "${CERT_FILE}"
-key = "${KEY_FILE}"
-
-[log]
-access = "off"
-
-[[services]]
-name = "site"
-hosts = ["${HOST}"]
-origins = ["http://${ADDRESS}:${ORIGIN_PORT}"]
-`;
-  writeFileSync(`node-${port}.toml`, config);
-  return [binary, 'node', '--config', `node-${port}.toml`];
+  return configureNode({ binary, name: 'hits', address: ADDRESS, port, origin: `${ADDRESS}:${ORIGIN_PORT}` });
 }
 
 /** @param {number} port */

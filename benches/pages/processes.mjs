@@ -33,22 +33,34 @@ export function enterScratchDirectory(script) {
  * @param {import('node:net').NetConnectOpts} address
  * @param {string} logFile
  */
-export async function startListener([program, ...args], address, logFile) {
-  const log = openSync(logFile, 'w');
-  const child = spawn(program, args, { stdio: ['ignore', log, log] });
-  closeSync(log);
-  await once(child, 'spawn');
-
-  const deadline = Date.now() + START_TIMEOUT_MS;
-  while (child.exitCode === null && Date.now() < deadline) {
+export async function startListener(command, address, logFile) {
+  await startProgram(command[0], command, logFile, async () => {
     try {
       const socket = connect(address);
       await once(socket, 'connect');
       socket.destroy();
-      return;
+      return true;
     } catch {
-      await sleep(50);
+      return false;
     }
+  });
+}
+
+/**
+ * Starts a program, waits until it is ready, and returns its pid.
+ * @type {(name: string, command: string[], logFile: string, isReady: () => Promise<boolean>) => Promise<number>}
+ */
+export async function startProgram(name, [program, ...args], logFile, isReady) {
+  const log = openSync(logFile, 'w');
+  const child = spawn(program, args, { stdio: ['ignore', log, log] });
+  closeSync(log);
+  await once(child, 'spawn');
+  assert(child.pid);
+
+  const deadline = Date.now() + START_TIMEOUT_MS;
+  while (child.exitCode === null && Date.now() < deadline) {
+    if (await isReady()) return child.pid;
+    await sleep(50);
   }
-  throw new Error(`${program} did not start:\n${readFileSync(logFile, 'utf8')}`);
+  throw new Error(`${name} did not start:\n${readFileSync(logFile, 'utf8')}`);
 }

@@ -3,6 +3,7 @@
 import { writeFileSync } from 'node:fs';
 import { CERT_FILE, HOST, KEY_FILE } from './certificate.mjs';
 import { EDGE_ADDRESS } from './network.mjs';
+import { configureNode } from './node.mjs';
 import { ASSET_CACHE_CONTROL, DOCUMENT_CACHE_CONTROL, FILES_DIR, ORIGIN_PORT } from './origin.mjs';
 import { startListener } from './processes.mjs';
 import { PAGES, PRIVATE_PATH } from './site.mjs';
@@ -43,27 +44,8 @@ export async function startServers(options) {
 
 /** @type {Configure} */
 function starling(port, options) {
-  const config = `
-[node]
-name = "page-loads"
-data = "node-${port}"
-http = ["127.0.0.1:0"]
-https = ["${EDGE_ADDRESS}:${port}"]
-admin = ["127.0.0.1:0"]
-cert = "${CERT_FILE}"
-key = "${KEY_FILE}"
-
-[log]
-access = "off"
-
-[[services]]
-name = "site"
-hosts = ["${HOST}"]
-origins = ["http://${ORIGIN}"]
-${options.service}
-`;
-  writeFileSync(`node-${port}.toml`, config);
-  return [options.starling, 'node', '--config', `node-${port}.toml`];
+  const { starling: binary, service } = options;
+  return configureNode({ binary, name: 'page-loads', address: EDGE_ADDRESS, port, origin: ORIGIN, service });
 }
 
 /** @type {Configure} */
