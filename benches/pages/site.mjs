@@ -22,7 +22,7 @@ const STYLE_PARTS = {
   '/inter.woff2': library('@fontsource/inter/files/inter-latin-400-normal.woff2'),
 };
 
-export const PAGES = [imagesPage(), scriptsPage(), privatePage(), urgentPage()];
+export const PAGES = [imagesPage(), deferredPage(), scriptsPage(), privatePage(), urgentPage()];
 
 /** The browser learns of the largest image late, when 25 others already fill the link. */
 function imagesPage() {
@@ -41,6 +41,26 @@ function imagesPage() {
       '/vue.js': library('vue/dist/vue.global.prod.js'),
       '/chart.js': library('chart.js/dist/chart.umd.js'),
       '/hero.js': Buffer.from(`hero.innerHTML = '<img id="largest" fetchpriority="high" src="/hero.png">';`),
+      '/hero.png': noisePng(600, 400),
+    },
+  });
+}
+
+/** The page marks nothing as urgent, so the largest image is raised only once the browser has laid it out. */
+function deferredPage() {
+  const photos = gallery(25);
+  return page('deferred', {
+    head: `${STYLE_SHEET}
+      <script defer src="/vue.js"></script>
+      <script defer src="/chart.js"></script>
+      <script defer src="/insert.js"></script>`,
+    body: `<div id="hero" style="height: 400px"></div><p>${PROSE}</p>${photos.html}`,
+    parts: {
+      ...STYLE_PARTS,
+      ...photos.parts,
+      '/vue.js': library('vue/dist/vue.global.prod.js'),
+      '/chart.js': library('chart.js/dist/chart.umd.js'),
+      '/insert.js': Buffer.from(`hero.innerHTML = '<img id="largest" src="/hero.png" width="600" height="400">';`),
       '/hero.png': noisePng(600, 400),
     },
   });
