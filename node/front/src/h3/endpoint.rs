@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Handshake, Link,
     amplification::LimitedSocket,
+    batching::BatchingSocket,
     connection, number,
     passing::PassingSocket,
     sockets::{self, Place, Port, SocketIds},
@@ -94,7 +95,6 @@ impl Listener {
         tokens::enable(&mut config, settings.secret.as_ref());
         let port = sockets::bind(address, sockets)?;
         let ids = flows.map_or_else(|| own_ids(settings.reset_secret.as_ref()), Flows::connection_ids);
-        let runtime = Arc::new(quinn::TokioRuntime);
         let endpoint = |(position, &number): (usize, &u16)| {
             let place = Place {
                 number,
@@ -103,18 +103,16 @@ impl Listener {
                 is_inherited: port.is_inherited,
                 overlap: overlap.clone(),
             };
-            let mut socket = runtime.wrap_udp_socket(port.sockets[usize::from(number)].try_clone()?)?;
+            let mut socket =
+                quinn::TokioRuntime.wrap_udp_socket(port.sockets[usize::from(number)].try_clone()?)?;
             if let Some(flows) = flows.cloned() {
                 socket = Arc::new(PassingSocket { socket, address, flows });
             }
-            let socket = Arc::new(LimitedSocket::new(socket));
+            let batching = Arc::new(BatchingSocket(socket));
+            let socket = Arc::new(LimitedSocket::new(batching.clone()));
             let own = endpoint_config(ids.clone(), place);
-            let endpoint = Endpoint::new_with_abstract_socket(
-                own,
-                Some(config.clone()),
-                socket.clone(),
-                runtime.clone(),
-            )?;
+            let endpoint =
+                Endpoint::new_with_abstract_socket(own, Some(config.clone()), socket.clone(), batching)?;
             io::Result::Ok(SocketEndpoint { socket, endpoint })
         };
         let endpoints = port.own.iter().enumerate().map(endpoint).collect::<io::Result<_>>()?;

@@ -9,6 +9,7 @@
 //! | [`sockets`] | the sockets of that port, and which one gets a packet |
 //! | [`passing`] | the datagrams of connections that another node has |
 //! | [`amplification`] | the limit on what an unvalidated address is sent |
+//! | [`batching`] | many packets in one system call |
 //! | [`connection`] | a connection: its limits, its streams, its end |
 //! | [`control`] | the client's unidirectional streams |
 //! | [`request_reader`] | a request, frame by frame |
@@ -18,6 +19,7 @@
 //! | [`upload`] | the receive windows |
 
 mod amplification;
+mod batching;
 mod connection;
 mod control;
 mod endpoint;
