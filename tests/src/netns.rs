@@ -40,7 +40,10 @@ impl Net {
 
     /// Delays the packets from one site to another.
     pub async fn delay(&self, from: &str, to: &str, delay_ms: f64) {
-        let quality = Quality { delay_ms, ..Quality::default() };
+        self.degrade(from, to, Quality { delay_ms, ..Quality::default() }).await;
+    }
+
+    pub async fn degrade(&self, from: &str, to: &str, quality: Quality) {
         self.guard.net().state.degrade(from, to, Some(quality)).await.expect("the link can be changed");
     }
 

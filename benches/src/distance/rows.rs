@@ -147,7 +147,7 @@ fn between_pops(hop: &str, via: Via) -> Vec<Row> {
         ("cold 100 MB, no loss, BBR, MB/s", Cold(1), "bbr", 500.0, 0.0, RatioAtLeast(0.95)),
         ("cold 100 MB, no loss, Cubic, MB/s", Cold(1), "cubic", 500.0, 0.0, RatioAtLeast(0.95)),
         ("cold 100 MB, 1 % loss, BBR, MB/s", Cold(1), "bbr", 500.0, 1.0, RatioAtLeast(0.9)),
-        ("cold 100 MB, 1 % loss, Cubic, MB/s", Cold(1), "cubic", 500.0, 1.0, RatioAtLeast(3.0)),
+        ("cold 100 MB, 1 % loss, Cubic, MB/s", Cold(1), "cubic", 500.0, 1.0, RatioAtLeast(4.0)),
         ("eight downloads, 1 % loss, Cubic, MB/s", Cold(8), "cubic", 500.0, 1.0, RatioAtLeast(1.0)),
         ("100 kB beside four downloads, 1 % loss, BBR, s", SmallMiss, "bbr", 100.0, 1.0, RatioAtMost(1.0)),
         (

@@ -64,6 +64,7 @@ mod health_check;
 mod http1;
 mod http2;
 mod last_error;
+mod loss;
 mod maps;
 mod member;
 mod metrics;

@@ -239,6 +239,12 @@ impl ResponseBody {
         &self.origin
     }
 
+    /// Whether the path over which it arrives keeps losing packets.
+    #[doc(hidden)]
+    pub fn loses_packets(&self) -> bool {
+        matches!(&self.state, State::Open(open) if open.connection.meter().loses_packets())
+    }
+
     /// Whether it ended with the head, and nothing is to come.
     pub fn is_over(&self) -> bool {
         matches!(self.state, State::Ended) && self.trailers.is_none()

@@ -19,7 +19,7 @@ use tokio::{
 };
 use tokio_rustls::client::TlsStream;
 
-use super::{connector::RequestCounter, target::OriginUrl};
+use super::{connector::RequestCounter, loss::Losses, target::OriginUrl};
 
 /// A kept connection is dead if the origin's machine has not acknowledged a request after this time.
 pub(super) const DEAD_AFTER: Duration = Duration::from_secs(3);
@@ -31,6 +31,7 @@ pub(super) struct Stream {
     carrier: Pin<Box<dyn Carrier>>,
     is_http2: bool,
     meter: Arc<Meter>,
+    losses: Losses,
 }
 
 /// The bytes that a connection has received, without those of TLS itself.
@@ -41,6 +42,7 @@ pub(super) struct Meter {
     /// The next read that has to wait checks whether the connection is dead.
     is_doubted: AtomicBool,
     is_dead: AtomicBool,
+    loses_packets: AtomicBool,
     /// The task of an HTTP/2 connection.
     reader: AtomicWaker,
     pub(super) behind: OnceLock<Box<Behind>>,
@@ -78,6 +80,10 @@ impl Meter {
         self.is_dead.load(Relaxed)
     }
 
+    pub(super) fn loses_packets(&self) -> bool {
+        self.loses_packets.load(Relaxed)
+    }
+
     pub(super) fn is_at_limit(&self) -> bool {
         self.received() >= self.limit.load(Relaxed)
     }
@@ -111,10 +117,11 @@ impl Stream {
             limit: u64::MAX.into(),
             is_doubted: false.into(),
             is_dead: false.into(),
+            loses_packets: false.into(),
             reader: AtomicWaker::new(),
             behind: OnceLock::new(),
         });
-        Self { carrier: Box::into_pin(stream), is_http2, meter }
+        Self { carrier: Box::into_pin(stream), is_http2, meter, losses: Losses::default() }
     }
 
     pub(super) fn tls(stream: TlsStream<Box<dyn Carrier>>) -> Self {
@@ -176,8 +183,11 @@ impl AsyncRead for Stream {
         if self.carrier.as_mut().poll_read(cx, buf)?.is_pending() {
             return self.poll_death(cx);
         }
-        let bytes = buf.filled().len() - before;
-        self.meter.received.fetch_add(bytes as u64, Relaxed);
+        let Self { carrier, meter, losses, .. } = &mut *self;
+        meter.received.fetch_add((buf.filled().len() - before) as u64, Relaxed);
+        if let Some(loses_packets) = losses.look(meter.received(), || tcp::info(carrier.socket()?)) {
+            meter.loses_packets.store(loses_packets, Relaxed);
+        }
         Poll::Ready(Ok(()))
     }
 }

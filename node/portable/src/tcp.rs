@@ -51,6 +51,9 @@ pub struct Info {
     /// The bytes a second that arrived during a recent round trip.
     #[doc(hidden)]
     pub delivery_rate: u64,
+    /// The segments that have arrived behind a gap. It stays zero before Linux 5.4.
+    #[doc(hidden)]
+    pub received_out_of_order: u32,
 }
 
 pub fn info(socket: &TcpStream) -> Option<Info> {
@@ -71,19 +74,20 @@ pub fn info(socket: &TcpStream) -> Option<Info> {
         congestion_window_bytes: u64::from(words[20]) * u64::from(words[4]),
         undelivered_bytes: u64::from(segments_under_way) * u64::from(words[4]) + u64::from(unsent_bytes),
         delivery_rate: u64::from_ne_bytes(*delivery_rate.as_flattened().first_chunk()?),
+        received_out_of_order: words[56],
     })
 }
 
-/// `None` also where the system returns fewer fields, as QEMU's user mode does.
-fn read_info(socket: &TcpStream) -> Option<[u32; 42]> {
-    let mut words = [0; 42];
-    let wanted = size_of_val(&words) as libc::socklen_t;
-    let (start, mut bytes) = (words.as_mut_ptr().cast(), wanted);
+/// `None` also where the system returns fewer fields than Linux 4.9, as QEMU's user mode does.
+fn read_info(socket: &TcpStream) -> Option<[u32; 57]> {
+    const BYTES_MIN: libc::socklen_t = 42 * 4;
+    let mut words = [0; 57];
+    let (start, mut bytes) = (words.as_mut_ptr().cast(), size_of_val(&words) as libc::socklen_t);
     #[expect(unsafe_code, reason = "the wrapper of `nix` panics on a short answer")]
     // SAFETY: The kernel writes at most `bytes` at `start`, and any bits are valid words.
     let result =
         unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, start, &mut bytes) };
-    (result == 0 && bytes == wanted).then_some(words)
+    (result == 0 && bytes >= BYTES_MIN).then_some(words)
 }
 
 /// Keeps the kernel from growing the receive buffer of a connection that needs no large window. A paused download would fill

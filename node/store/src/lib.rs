@@ -87,7 +87,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 #[doc(hidden)]
 pub use admission::Admission;
-pub use body::{Body, BodyReader, BodyWriter};
+pub use body::{Body, BodyReader, BodyWriter, Supplier};
 pub use codec::CodecError;
 #[doc(hidden)]
 pub use disk::{segment_bytes, usable_bytes};

@@ -17,6 +17,7 @@ use std::{
     },
 };
 
+use starling_testbed::net::{self, Place};
 use tokio::{
     io::BufReader,
     net::{TcpListener, TcpSocket, TcpStream},
@@ -54,7 +55,22 @@ impl TestOrigin {
         address: SocketAddr,
         handler: impl Fn(&Received) -> Reply + Send + Sync + 'static,
     ) -> Self {
-        let listener = listen(address).unwrap_or_else(|error| panic!("the origin cannot listen: {error}"));
+        Self::listen(TcpSocket::new_v4(), address, handler)
+    }
+
+    /// Starts an origin in a namespace, so that the network can delay and lose its packets.
+    pub fn start_inside(place: &Place, handler: impl Fn(&Received) -> Reply + Send + Sync + 'static) -> Self {
+        let socket = net::inside(&place.namespace, TcpSocket::new_v4).expect("the namespace exists");
+        Self::listen(socket, SocketAddr::new(place.address, 0), handler)
+    }
+
+    fn listen(
+        socket: io::Result<TcpSocket>,
+        address: SocketAddr,
+        handler: impl Fn(&Received) -> Reply + Send + Sync + 'static,
+    ) -> Self {
+        let listener = socket.and_then(|socket| listen(socket, address));
+        let listener = listener.unwrap_or_else(|error| panic!("the origin cannot listen: {error}"));
         let address = listener.local_addr().expect("a listener has an address");
         let shared = Arc::new(Shared {
             handler: Mutex::new(Arc::new(handler)),
@@ -128,8 +144,7 @@ impl Drop for TestOrigin {
 }
 
 /// A backlog for a thousand clients at once; `TcpListener::bind` has a smaller one.
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = TcpSocket::new_v4()?;
+fn listen(socket: TcpSocket, address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(4096)

@@ -32,7 +32,7 @@ use starling_store::{BodyWriter, Object};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    joining::{self, SMALL_BYTES_MAX, are_kept},
+    joining::{self, Repeatable, SMALL_BYTES_MAX, are_kept},
     pace::Pace,
     pump::Pump,
 };
@@ -120,6 +120,10 @@ impl Refill {
 
     pub(super) fn may_be_link(&self, object: &Object) -> bool {
         joining::may_be_link(&self.request, &object.head)
+    }
+
+    pub(super) fn repeatable(&self, object: &Object) -> Repeatable {
+        Repeatable::of(&self.service, &self.request, &object.head)
     }
 
     pub(super) fn pace(&self, range: &Range<u64>) -> Pace {

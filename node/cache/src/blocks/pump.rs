@@ -119,6 +119,9 @@ impl Pump {
                     () = deserted(&self.writer, self.download.as_deref()), if may_leave => return Ok(()),
                     next = self.body.next() => next.ok_or(BAD_RESPONSE)?.map_err(|error| error.why)?,
                 };
+                if matches!(&self.body, ReplyBody::Origin(body) if body.loses_packets()) {
+                    self.writer.note_packet_loss();
+                }
                 let unwanted = (self.writer.position() - self.rest.start).min(chunk.len() as u64);
                 self.rest.start += chunk.len() as u64;
                 if self.rest.start > self.rest.end {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use starling_base::{access_log::without_query, handler::BodyError};
 use starling_proto::ring::Hop;
-use starling_store::{BodyReader, Object, ReadError};
+use starling_store::{BodyReader, Object, ReadError, Supplier};
 use tokio::{
     sync::OwnedSemaphorePermit,
     time::{Instant, sleep},
@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     fetch::Refill,
-    joining::{SMALL_BYTES_MAX, is_resumable},
+    joining::{Repeatable, SMALL_BYTES_MAX, is_resumable},
     pace::{LANES_MAX, Pace},
     patience::Patience,
     pump::BAD_RESPONSE,
@@ -225,9 +225,14 @@ impl FillingReader {
         } else {
             u64::MAX
         };
-        // Only an origin of immutable files gets more connections than its visitors would open.
-        let reach_max_of =
-            |sender| if sender == Hop::Origin && !refill.service.is_immutable { u64::MAX } else { reach_max };
+        // An origin may be slow on purpose, or refuse a second request. So it needs a reason to get more connections than its
+        // visitors would open.
+        let reach_max_of = |Supplier { hop, loses_packets }| {
+            let may_split = hop != Hop::Origin
+                || refill.service.is_immutable
+                || (loses_packets && refill.repeatable(&self.object) == Repeatable::Yes);
+            if may_split { reach_max } else { u64::MAX }
+        };
         let until = (self.reader.position() + self.pace.lead() + 1).min(self.end);
         self.reader.extend_fill(at, until.next_multiple_of(block), reach_max_of)
     }

@@ -92,6 +92,8 @@ struct Fill {
     followers: Option<Weak<()>>,
     /// The hop that supplies the bytes.
     fed_by: Hop,
+    /// Its response arrives over a path that loses packets.
+    loses_packets: bool,
     /// The chunks after `sealed`, each with its start offset.
     open: Vec<(u64, Bytes)>,
 }
@@ -295,6 +297,7 @@ impl Extents {
             is_answered,
             followers: None,
             fed_by,
+            loses_packets: false,
             open,
         });
         self.next_fill

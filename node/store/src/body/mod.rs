@@ -20,7 +20,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use starling_proto::ring::Hop;
 
-pub use reader::BodyReader;
+pub use reader::{BodyReader, Supplier};
 pub use writer::BodyWriter;
 
 pub(super) use extents::{Extents, ReadState};

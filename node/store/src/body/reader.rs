@@ -13,6 +13,14 @@ use starling_proto::ring::Hop;
 use super::{super::errors::ReadError, Body, Extents, ReadState, lead::Lead};
 use crate::disk::Download;
 
+/// Where a response in progress comes from.
+#[doc(hidden)]
+pub struct Supplier {
+    pub hop: Hop,
+    /// It is known only for an origin.
+    pub loses_packets: bool,
+}
+
 /// Reads a range of a body. It can be dropped at any time.
 #[derive(Debug)]
 pub struct BodyReader {
@@ -151,10 +159,10 @@ impl BodyReader {
         }
     }
 
-    /// Lets a response in progress fill the gap at `at` up to `until`, unless it goes on beyond the `reach_max` of the hop that
-    /// sends it. Returns how much of the gap it can fill, as an offset.
+    /// Lets a response in progress fill the gap at `at` up to `until`, unless it goes on beyond the `reach_max` of its
+    /// supplier. Returns how much of the gap it can fill, as an offset.
     #[doc(hidden)]
-    pub fn extend_fill(&self, at: u64, until: u64, reach_max: impl FnOnce(Hop) -> u64) -> Option<u64> {
+    pub fn extend_fill(&self, at: u64, until: u64, reach_max: impl FnOnce(Supplier) -> u64) -> Option<u64> {
         self.body.with_extents(|extents| extents.extend(at, until, reach_max, self.hop))?
     }
 

@@ -116,6 +116,12 @@ impl BodyWriter {
         (self.range.end, self.first, self.feed) = (reach, false, None);
     }
 
+    /// Tells readers that the response arrives over a path that loses packets.
+    #[doc(hidden)]
+    pub fn note_packet_loss(&self) {
+        self.body.with_extents(|extents| extents.note_packet_loss(self.fill));
+    }
+
     /// How many bytes readers have claimed and not got yet; `None` if the fill is over.
     #[doc(hidden)]
     pub fn room(&self) -> Option<u64> {

@@ -5,6 +5,7 @@
 mod blocks;
 mod crowd;
 mod film;
+mod loss;
 mod readers;
 
 use std::sync::Arc;

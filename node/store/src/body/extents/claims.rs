@@ -11,6 +11,7 @@ use std::{
 use starling_proto::ring::Hop;
 
 use super::{Extents, Fill};
+use crate::body::Supplier;
 
 /// A claim grows over this many bytes that a reader does not need, which is cheaper than another fetch.
 const NEAR_BYTES: u64 = 512 << 10;
@@ -73,18 +74,18 @@ impl Extents {
         })
     }
 
-    /// Lets the claim before the gap at `at` grow towards `until`, unless it could grow beyond the `reach_max` of the hop that
-    /// feeds it. Returns how far it could.
+    /// Lets the claim before the gap at `at` grow towards `until`, unless it could grow beyond the `reach_max` of its
+    /// supplier. Returns how far it could.
     pub fn extend(
         &mut self,
         at: u64,
         until: u64,
-        reach_max: impl FnOnce(Hop) -> u64,
+        reach_max: impl FnOnce(Supplier) -> u64,
         hop: Hop,
     ) -> Option<u64> {
         let (index, end) = self.reaching(at, hop, NEAR_BYTES)?;
         let fill = &mut self.fills[index];
-        if end > reach_max(fill.fed_by) {
+        if end > reach_max(Supplier { hop: fill.fed_by, loses_packets: fill.loses_packets }) {
             return None;
         }
         if until > fill.until {
@@ -109,6 +110,12 @@ impl Extents {
             (fill.until, fill.reach, fill.is_answered) = (fill.until.min(until).min(reach), reach, true);
         }
         self.changed.notify_waiters();
+    }
+
+    pub fn note_packet_loss(&mut self, id: u64) {
+        if let Some(fill) = self.fill_mut(id) {
+            fill.loses_packets = true;
+        }
     }
 
     /// How many bytes a fill may write now; `None` if it will never write more.
