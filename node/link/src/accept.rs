@@ -104,7 +104,7 @@ impl Inner {
         let mut ticks = clock::ticks(PRUNE_EVERY);
         loop {
             ticks.tick().await;
-            self.peers.prune(self.settings.idle_timeout);
+            self.peers.prune(self.settings.idle_timeout, self.policy.pace(None).stretched(self.dead_after()));
         }
     }
 

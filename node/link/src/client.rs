@@ -22,7 +22,7 @@ use super::{
     fallback::{Silent, TcpState},
     frame::{self, Expect, Frame, Framed, Kind},
     peers::PeerEntry,
-    policy::UNSENDABLE,
+    policy::{Process, UNSENDABLE},
     response::{InFlight, PendingResponse},
     settings::{Carrier, Peer},
     slots::{Slot, Slots},
@@ -57,8 +57,8 @@ impl Inner {
         fetch: &wire::Fetch,
         full: Option<&wire::FullFetch>,
     ) -> Result<PendingResponse, AskError> {
-        let peer = self.peers.of(to.id);
-        let place = self.place(&peer, &peer.asking).map_err(|kind| self.failed(&peer, kind))?;
+        let (peer, asked) = (self.peers.of(to.id), self.policy.process_of(to.id));
+        let place = self.place(&peer, &peer.asking).map_err(|kind| self.failed(&peer, asked, kind))?;
         let request = full.map_or_else(|| make(Kind::Fetch, fetch), |full| make(Kind::FullFetch, full));
         let request = request.map_err(|kind| kind.of(to.id))?;
         let far_tcp = self.tcp_address(to);
@@ -79,7 +79,7 @@ impl Inner {
             protocol: 1,
         };
         let (framed, first, took) =
-            self.put(outbound).await.map_err(|kind| self.fetch_failed(&peer, kind))?;
+            self.put(outbound).await.map_err(|kind| self.fetch_failed(&peer, asked, kind))?;
         self.acknowledged(
             &peer,
             if to.carrier == Carrier::Tcp { ack::without_near_delay(took) } else { took },
@@ -87,7 +87,7 @@ impl Inner {
         let (link, address) = (self.clone(), far_tcp.unwrap_or(to.address));
         let quic = (far_tcp.is_some() && framed.is_connection()).then_some(to);
         let mut request =
-            InFlight { link, peer, address, quic, framed: Some(framed), place, is_control: false };
+            InFlight { link, peer, asked, address, quic, framed: Some(framed), place, is_control: false };
         match first {
             Frame::Working | Frame::Progress(_) | Frame::Answer(_) => Ok(PendingResponse { request, first }),
             other => Err(request.no_answer(other)),
@@ -123,6 +123,7 @@ impl Inner {
             let mut request = InFlight {
                 link,
                 peer,
+                asked: self.policy.process_of(to.id),
                 address: to.address,
                 quic: None,
                 framed: Some(framed),
@@ -166,7 +167,7 @@ impl Inner {
         }
         let within = self.policy.handshake_timeout(expected);
         let (mut framed, id) = self.dial_tcp(address, expected, within).await.map_err(nobody)?;
-        let peer = self.peers.of(id);
+        let (peer, asked) = (self.peers.of(id), self.policy.process_of(id));
         framed.belongs_to(&peer);
         peer.counters.connects.add(1);
         let exchange = async {
@@ -187,7 +188,7 @@ impl Inner {
             }
         };
         let hello = timeout(within, exchange).await.unwrap_or(Err(AskErrorKind::Silent));
-        let hello = hello.map_err(|kind| self.failed(&peer, kind))?;
+        let hello = hello.map_err(|kind| self.failed(&peer, asked, kind))?;
         if framed.is_clean() {
             if let Some(control) = &self.control {
                 framed.move_to(&control.clients);
@@ -270,7 +271,7 @@ impl Inner {
         let (mut reported, now) = (peer.reported.lock(), Instant::now());
         if reported.is_none_or(|at| now - at >= ack::REPORT_EVERY) {
             *reported = Some(now);
-            self.policy.report(peer.id, Ok(took));
+            self.policy.report_answer(peer.id, took);
         }
     }
 
@@ -325,19 +326,19 @@ impl Inner {
     }
 
     /// A fetch gives its peer `ack_timeout` whatever the pace. If that is slower, the answer may be waiting here unread.
-    fn fetch_failed(&self, peer: &PeerEntry, kind: AskErrorKind) -> AskError {
+    fn fetch_failed(&self, peer: &PeerEntry, asked: Process, kind: AskErrorKind) -> AskError {
         let waited = self.settings.ack_timeout;
         if kind != AskErrorKind::Silent || self.policy.pace(None).stretched(waited) < 2 * waited {
-            return self.failed(peer, kind);
+            return self.failed(peer, asked, kind);
         }
         peer.count_failure(&kind);
         kind.of(peer.id)
     }
 
     /// Counts and reports a failure.
-    pub(super) fn failed(&self, peer: &PeerEntry, kind: AskErrorKind) -> AskError {
+    pub(super) fn failed(&self, peer: &PeerEntry, asked: Process, kind: AskErrorKind) -> AskError {
         peer.count_failure(&kind);
-        self.policy.report(peer.id, Err(kind.clone()));
+        self.policy.report_failure(asked, &kind);
         kind.of(peer.id)
     }
 }

@@ -12,6 +12,9 @@
 //!
 //! The handshake for calls goes on when its callers give up. A starved node would otherwise spend its whole budget on handshakes
 //! that each last longer than one heartbeat, and never get a connection.
+//!
+//! A node has dozens of connections for calls, and most are idle. Frequent keep-alives on them would be most of what an idle node does.
+//! So such a connection is given up only if a call gets no packet in return, or if its peer has restarted.
 
 use std::{
     net::SocketAddr,
@@ -33,7 +36,7 @@ use super::{
     error::AskErrorKind,
     frame::{Expect, Framed, HEADER_BYTES},
     peers::{CALLS_MAX, DIALS_MAX, PeerEntry},
-    quic::{close, peer_of, protocol_of},
+    quic::{SILENCE_MAX, close, peer_of, protocol_of},
     tls,
     transport::Transport,
     window::{GrowingWindow, WINDOW_MAX, WINDOW_MIN},
@@ -115,7 +118,9 @@ impl Connections {
         self.calls.get(address).is_some() || self.calls.dialling.try_lock().is_err()
     }
 
-    pub(super) fn close_idle(&self, idle_timeout: Duration) {
+    /// Closes the connections that nobody has used, and one on which a call has got no packet in return.
+    pub(super) fn prune(&self, idle_timeout: Duration, dead_after: Duration) {
+        self.calls.close_if(|open| open.has_waited_in_vain(dead_after));
         for shared in self.fetches.get().into_iter().flatten().chain([&self.calls, &self.overflow]) {
             shared.close_if_idle(idle_timeout);
         }
@@ -140,7 +145,29 @@ type LastFailure = Option<(Instant, AskErrorKind)>;
 struct Open {
     connection: Connection,
     address: SocketAddr,
+    /// A later one belongs to another process of the peer.
+    incarnation: u64,
     used: Instant,
+    /// When the first request after the latest datagram began, and how many datagrams had arrived by then.
+    waiting: Option<(Instant, u64)>,
+}
+
+impl Open {
+    fn received_datagrams(&self) -> u64 {
+        self.connection.stats().udp_rx.datagrams
+    }
+
+    fn note_request(&mut self) {
+        let received = self.received_datagrams();
+        if self.waiting.is_none_or(|(_, before)| before != received) {
+            self.waiting = Some((Instant::now(), received));
+        }
+    }
+
+    fn has_waited_in_vain(&self, time: Duration) -> bool {
+        self.waiting
+            .is_some_and(|(since, before)| since.elapsed() >= time && before == self.received_datagrams())
+    }
 }
 
 impl Shared {
@@ -165,26 +192,34 @@ impl Shared {
         Some(found.connection.clone())
     }
 
-    fn set(&self, connection: Connection, address: SocketAddr) {
-        let open = Open { connection, address, used: Instant::now() };
+    fn set(&self, connection: Connection, address: SocketAddr, incarnation: u64) {
+        let open = Open { connection, address, incarnation, used: Instant::now(), waiting: None };
         if let Some(before) = self.open.lock().replace(open) {
             close(&before.connection);
         }
     }
 
-    fn close_if_idle(&self, idle_timeout: Duration) {
-        let mut open = self.open.lock();
-        // A task that takes a permit later must take the lock to get the connection.
-        let is_idle = self.places.available_permits() == self.window.streams_max;
-        let is_old =
-            |open: &mut Open| open.used.elapsed() >= idle_timeout || open.connection.close_reason().is_some();
-        if is_idle && let Some(old) = open.take_if(is_old) {
-            close(&old.connection);
+    fn close_if(&self, is_over: impl FnOnce(&mut Open) -> bool) {
+        if let Some(over) = self.open.lock().take_if(is_over) {
+            close(&over.connection);
         }
+    }
+
+    fn close_if_idle(&self, idle_timeout: Duration) {
+        // A task that takes a permit later must take the lock to get the connection.
+        self.close_if(|open| {
+            self.places.available_permits() == self.window.streams_max
+                && (open.used.elapsed() >= idle_timeout || open.connection.close_reason().is_some())
+        });
     }
 }
 
 impl Inner {
+    /// The silence after which a connection in use is given up. The timeouts of requests notice a frozen peer or a cut path much earlier.
+    pub(super) fn dead_after(&self) -> Duration {
+        (self.settings.silence_timeout * 4).min(SILENCE_MAX)
+    }
+
     /// Opens a stream for one request. Also returns whether the connection is new.
     pub(super) async fn quic_stream(
         self: &Arc<Self>,
@@ -194,6 +229,8 @@ impl Inner {
     ) -> Result<(Framed, bool), AskErrorKind> {
         let (shared, place) = peer.quic.place(of, self.fair_share()).ok_or(AskErrorKind::Full)?;
         let within = if of == Use::Call {
+            let running = self.policy.process_of(peer.id).incarnation;
+            shared.close_if(|open| running > Some(open.incarnation));
             self.policy.handshake_timeout(Some(peer.id))
         } else {
             self.settings.connect_timeout
@@ -212,6 +249,9 @@ impl Inner {
             }
         });
         let (connection, (send, recv), is_fresh) = opened.await.unwrap_or(Err(AskErrorKind::Connect))?;
+        if let Some(open) = &mut *shared.open.lock() {
+            open.note_request();
+        }
         let window = (shared.window == OWN).then(|| GrowingWindow::new(connection));
         Ok((Framed::new(Transport::Quic { send, recv, _place: Some(place), window }), is_fresh))
     }
@@ -280,9 +320,11 @@ impl Inner {
         // Calls and overflow fetches never wait behind other handshakes.
         let _turn = if shared.window == OWN { Some(peer.quic.dials.acquire().await) } else { None };
         match self.dial_quic(peer, shared, address).await {
-            Ok(connection) => {
+            Ok((connection, incarnation)) => {
                 peer.counters.connects.add(1);
-                shared.set(connection.clone(), address);
+                // A node with a restored disk greets with an earlier incarnation than the known one, until it learns of that.
+                let known = self.policy.process_of(peer.id).incarnation.unwrap_or_default();
+                shared.set(connection.clone(), address, incarnation.max(known));
                 Ok((connection, true))
             }
             Err(kind) => {
@@ -292,13 +334,13 @@ impl Inner {
         }
     }
 
-    /// Connects and greets. A failed admission closes the connection.
+    /// Connects and greets, and also returns the incarnation of the peer. A failed admission closes the connection.
     async fn dial_quic(
         &self,
         peer: &Arc<PeerEntry>,
         shared: &Shared,
         address: SocketAddr,
-    ) -> Result<Connection, AskErrorKind> {
+    ) -> Result<(Connection, u64), AskErrorKind> {
         let refused = |error: ConnectionError| match error {
             ConnectionError::TransportError(error) => AskErrorKind::NotAdmitted(error.to_string()),
             ConnectionError::ApplicationClosed(_) => {
@@ -309,7 +351,8 @@ impl Inner {
         let connecting = {
             let is_for_calls = std::ptr::eq(shared, &peer.quic.calls);
             let _runtime = self.control.as_ref().filter(|_| is_for_calls).map(ControlPlane::enter);
-            self.dialler.connect(address, shared.window).map_err(|_| AskErrorKind::Connect)?
+            let silence_max = if is_for_calls { SILENCE_MAX } else { self.dead_after() };
+            self.dialler.connect(address, shared.window, silence_max).map_err(|_| AskErrorKind::Connect)?
         };
         let connection = connecting.await.map_err(refused)?;
         let dialled = Dialled(Some(connection.clone()));
@@ -324,8 +367,8 @@ impl Inner {
         framed.finish();
         let first = framed.next(Expect::Hello).await;
         let checked = self.auth.authenticate(first, peer.id, address);
-        checked.map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))?;
-        Ok(dialled.keep())
+        let (hello, _) = checked.map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))?;
+        Ok((dialled.keep(), hello.state.profile.incarnation))
     }
 }
 

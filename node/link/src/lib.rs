@@ -18,6 +18,7 @@
 //! | [`detour`] | calls through a third node, around a bad path |
 //! | [`fallback`] | the choice between TCP and QUIC for a fetch from another PoP |
 //! | [`quic`], [`connections`], [`window`] | the socket of QUIC; connections to peers over it, and their windows |
+//! | [`turns`] | how much of that socket a busy node reads at once |
 //! | [`auth`] | greetings and admission |
 //! | [`join`] | connections of machines that have no ticket yet |
 //! | [`tls`] | peer identity and protocol versions |
@@ -60,6 +61,7 @@ pub mod spread;
 mod tests;
 mod tls;
 mod transport;
+mod turns;
 mod warm;
 mod window;
 

@@ -168,12 +168,12 @@ impl Peers {
         peer.rate.lock().allows(Rate::per_second(self.limits.requests_per_s_max), self.now_ms())
     }
 
-    /// Closes expired idle connections, advances the measurements, and evicts inactive peers.
-    pub(super) fn prune(&self, idle_timeout: Duration) {
+    /// Closes idle and dead connections, advances the measurements, and evicts inactive peers.
+    pub(super) fn prune(&self, idle_timeout: Duration, dead_after: Duration) {
         for entry in self.all() {
             entry.pool.prune(idle_timeout);
             entry.control_pool.prune(idle_timeout);
-            entry.quic.close_idle(idle_timeout);
+            entry.quic.prune(idle_timeout, dead_after);
             let bytes = [entry.counters.bytes_in.get(), entry.counters.bytes_out.get()];
             entry.path.lock().tick(Instant::now(), bytes);
         }

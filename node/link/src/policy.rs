@@ -46,6 +46,14 @@ pub trait Network: Clone + Send + Sync + 'static {
     fn count_failure(&self, _peer: NodeId, _kind: &AskErrorKind) {}
 }
 
+/// One run of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Process {
+    node: NodeId,
+    /// It is `None` for a node that is no member yet.
+    pub(super) incarnation: Option<u64>,
+}
+
 pub struct Policy {
     pub budget: Budget,
     pub(super) detours: Detours,
@@ -96,8 +104,10 @@ impl Policy {
         Pace { lateness: self.budget.lateness(), nodes, round_trip }
     }
 
-    fn incarnation_of(&self, peer: NodeId) -> Option<u64> {
-        Some(self.view.get()?.borrow().members.get(&peer)?.profile.incarnation)
+    /// The process that a request to this peer goes to now.
+    pub(super) fn process_of(&self, node: NodeId) -> Process {
+        let incarnation = || Some(self.view.get()?.borrow().members.get(&node)?.profile.incarnation);
+        Process { node, incarnation: incarnation() }
     }
 
     /// The time for a handshake that no visitor of this node waits for.
@@ -115,12 +125,17 @@ impl Policy {
         self.budget.admits(Class::Upkeep)
     }
 
-    /// A local limit says nothing about the peer. A full queue drops the report, since the next one says the same.
-    pub(super) fn report(&self, peer: NodeId, outcome: Result<Duration, AskErrorKind>) {
-        let is_unsendable =
-            matches!(&outcome, Err(AskErrorKind::Protocol(why)) if why.starts_with(UNSENDABLE));
-        if outcome != Err(AskErrorKind::Full) && !is_unsendable {
-            let _ = self.reports.try_send(Report { peer, outcome });
+    /// A full queue drops a report, since the next one says the same.
+    pub(super) fn report_answer(&self, peer: NodeId, took: Duration) {
+        let _ = self.reports.try_send(Report { peer, outcome: Ok(took) });
+    }
+
+    /// A local limit says nothing about the peer, and a process that has ended says nothing about the next one.
+    pub(super) fn report_failure(&self, asked: Process, kind: &AskErrorKind) {
+        let is_unsendable = matches!(kind, AskErrorKind::Protocol(why) if why.starts_with(UNSENDABLE));
+        let has_ended = asked.incarnation.is_some() && asked != self.process_of(asked.node);
+        if *kind != AskErrorKind::Full && !is_unsendable && !has_ended {
+            let _ = self.reports.try_send(Report { peer: asked.node, outcome: Err(kind.clone()) });
         }
     }
 }
@@ -158,13 +173,10 @@ async fn exchange_and_judge(
     patience: Duration,
     lasts_max: Duration,
 ) -> Result<Reply, AskErrorKind> {
-    let called = network.policy().incarnation_of(to.id);
+    let called = network.policy().process_of(to.id);
     let fail = |kind: &AskErrorKind| {
         network.count_failure(to.id, kind);
-        // A call to a process that has ended says nothing about the next one.
-        if called.is_none() || network.policy().incarnation_of(to.id) == called {
-            network.policy().report(to.id, Err(kind.clone()));
-        }
+        network.policy().report_failure(called, kind);
     };
     let mut exchange = std::pin::pin!(network.exchange(to, &call, lasts_max));
     let (reply, took) = match timeout(patience, &mut exchange).await {
@@ -176,7 +188,7 @@ async fn exchange_and_judge(
     };
     // Visitors cause too many calls for that.
     if call.class() != Class::Visitor {
-        network.policy().report(to.id, Ok(took));
+        network.policy().report_answer(to.id, took);
     }
     Ok(reply)
 }

@@ -26,6 +26,7 @@ use super::{
     settings::{LinkError, Settings},
     slots::Slots,
     tls,
+    turns::LongTurns,
 };
 
 /// The window of one request fits the longest call.
@@ -37,19 +38,19 @@ const STRANGER_WINDOW: u32 = 64 << 10;
 /// The limit of unacknowledged bytes to a peer.
 const SEND_WINDOW: u64 = 32 << 20;
 
+/// No connection outlasts a longer silence of its peer. The dialler may choose less.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+
 /// Binds the socket, and returns its endpoint and dialler.
 pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpoint, Dialler), LinkError> {
     let text = |error: &dyn std::fmt::Display| LinkError::Tls(error.to_string());
     let client = QuicClientConfig::try_from(configs.client.clone()).map_err(|error| text(&error))?;
     let server = QuicServerConfig::try_from(configs.server.clone()).map_err(|error| text(&error))?;
 
-    // Request timeouts detect a frozen or partitioned peer much earlier. This only frees its resources.
-    let dead_after = (settings.silence_timeout * 4).min(Duration::from_secs(60));
-    let idle = IdleTimeout::try_from(dead_after).expect("at most a minute");
     let mut answering = TransportConfig::default();
     answering
         .congestion_controller_factory(starling_base::congestion::controller())
-        .max_idle_timeout(Some(idle))
+        .max_idle_timeout(IdleTimeout::try_from(SILENCE_MAX).ok())
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
@@ -62,16 +63,11 @@ pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpo
     let refused = |source| LinkError::Listen { address: settings.listen_quic, source };
     let socket = listen::quic(settings.listen_quic).map_err(refused)?;
     let port = Mutex::new(Some(socket.try_clone().map_err(refused)?));
-    let runtime = Arc::new(quinn::TokioRuntime);
+    let runtime = Arc::new(LongTurns);
     let endpoint =
         Endpoint::new(EndpointConfig::default(), Some(server), socket, runtime).map_err(refused)?;
-    let dialler = Dialler {
-        endpoint: Mutex::new(endpoint.clone()),
-        port,
-        config: ClientConfig::new(Arc::new(client)),
-        idle,
-        dead_after,
-    };
+    let dialler =
+        Dialler { endpoint: Mutex::new(endpoint.clone()), port, config: ClientConfig::new(Arc::new(client)) };
     Ok((endpoint, dialler))
 }
 
@@ -81,8 +77,6 @@ pub(super) struct Dialler {
     /// A copy of the socket that peers know, until the link leaves it.
     pub(super) port: Mutex<Option<UdpSocket>>,
     pub(super) config: ClientConfig,
-    idle: IdleTimeout,
-    dead_after: Duration,
 }
 
 impl Dialler {
@@ -94,28 +88,26 @@ impl Dialler {
         for _ in 0..2 {
             endpoint.rebind(UdpSocket::bind(any_port)?)?;
         }
-        *endpoint = Endpoint::new(
-            EndpointConfig::default(),
-            None,
-            listen::quic(any_port)?,
-            Arc::new(quinn::TokioRuntime),
-        )?;
+        *endpoint =
+            Endpoint::new(EndpointConfig::default(), None, listen::quic(any_port)?, Arc::new(LongTurns))?;
         *self.port.lock() = None;
         Ok(())
     }
 
-    /// Connects to any node at the address, with `window` as the receive limits.
+    /// Connects to any node at the address, with `window` as the receive limits. The connection ends if the peer is silent for
+    /// `silence_max`, and sends keep-alives in time to prevent that.
     pub(super) fn connect(
         &self,
         address: SocketAddr,
         window: Window,
+        silence_max: Duration,
     ) -> Result<quinn::Connecting, quinn::ConnectError> {
         let connection_bytes = VarInt::from_u64(window.connection_bytes).unwrap_or(VarInt::MAX);
         let mut asking = TransportConfig::default();
         asking
             .congestion_controller_factory(starling_base::congestion::controller())
-            .max_idle_timeout(Some(self.idle))
-            .keep_alive_interval(Some(self.dead_after / 4))
+            .max_idle_timeout(IdleTimeout::try_from(silence_max).ok())
+            .keep_alive_interval(Some(silence_max / 4))
             .max_concurrent_bidi_streams(VarInt::from_u32(0))
             .max_concurrent_uni_streams(VarInt::from_u32(0))
             .datagram_receive_buffer_size(None)

@@ -15,6 +15,7 @@ use super::{
     fallback::Silent,
     frame::{Expect, Frame, Framed},
     peers::PeerEntry,
+    policy::Process,
     settings::Peer,
     slots::Slot,
 };
@@ -106,6 +107,7 @@ impl Body {
 pub(super) struct InFlight {
     pub link: Arc<Inner>,
     pub peer: Arc<PeerEntry>,
+    pub asked: Process,
     pub address: SocketAddr,
     /// The same peer over QUIC, if this is a fetch from another PoP over TCP.
     pub quic: Option<Peer>,
@@ -169,7 +171,7 @@ impl InFlight {
 
     fn failed(&mut self, kind: AskErrorKind) -> AskError {
         self.framed = None;
-        self.link.failed(&self.peer, kind)
+        self.link.failed(&self.peer, self.asked, kind)
     }
 
     /// Releases the connection for reuse after a clean end.

@@ -208,34 +208,97 @@ async fn garbage_for_an_answer_is_named() {
     }
 }
 
+/// What a node knows of its peer after so many restarts.
+fn view_after(restarts: u64, node: &Node, peer: &Node) -> Arc<View> {
+    let profile = peer.hello.borrow().state.profile.clone();
+    let profile = Profile { incarnation: profile.incarnation + restarts, ..profile };
+    Arc::new(View {
+        me: node.identity.id,
+        members: [(peer.identity.id, Member::new(profile, Status::Alive))].into(),
+        ring: Arc::default(),
+        previous: None,
+        hot: Arc::default(),
+        pops: Arc::default(),
+    })
+}
+
 #[tokio::test]
-async fn a_failed_call_counts_only_against_the_process_that_was_called() {
-    for has_restarted in [false, true] {
+async fn a_failed_request_counts_only_against_the_process_that_was_asked() {
+    for (is_fetch, has_restarted) in [(false, false), (false, true), (true, false), (true, true)] {
         let (mut client, mut server) = (Node::start().await, Node::start().await);
         let to = server.peer(Carrier::Tcp);
-        let profile = server.hello.borrow().state.profile.clone();
-        let view = |restarts: u64| {
-            let profile = Profile { incarnation: profile.incarnation + restarts, ..profile.clone() };
-            Arc::new(View {
-                me: client.identity.id,
-                members: [(to.id, Member::new(profile, Status::Alive))].into(),
-                ring: Arc::default(),
-                previous: None,
-                hot: Arc::default(),
-                pops: Arc::default(),
-            })
-        };
-        let views = watch::Sender::new(view(0));
+        let views = watch::Sender::new(view_after(0, &client, &server));
+        let later = view_after(has_restarted.into(), &client, &server);
         client.link.follow(views.subscribe());
         let crash = async {
-            let unanswered = server.events.calls.recv().await;
-            views.send_replace(view(has_restarted.into()));
+            let unanswered = tokio::select! {
+                call = server.events.calls.recv() => (call, None),
+                fetch = server.events.fetches.recv() => (None, fetch),
+            };
+            views.send_replace(later);
             server.running.abort();
             unanswered
         };
-        let (failed, _unanswered) =
-            soon(async { tokio::join!(client.link.call(to, wire::Call::Head, SOON), crash) }).await;
-        assert!(failed.is_err());
-        assert_eq!(client.events.reports.try_recv().is_ok(), !has_restarted);
+        let request = async {
+            if is_fetch {
+                get(&client, to, "/").await.is_err()
+            } else {
+                client.link.call(to, wire::Call::Head, SOON).await.is_err()
+            }
+        };
+        let (has_failed, _unanswered) = soon(async { tokio::join!(request, crash) }).await;
+        assert!(has_failed);
+        let mut reports = std::iter::from_fn(|| client.events.reports.try_recv().ok());
+        assert_eq!(reports.any(|report| report.outcome.is_err()), !has_restarted, "is_fetch: {is_fetch}");
+    }
+}
+
+async fn ping(client: &Node, to: Peer, server: &mut Node) {
+    let answer = async { server.events.calls.recv().await.expect("a call").reply.send(wire::Reply::Pong) };
+    let (reply, _) = soon(async { tokio::join!(client.link.call(to, wire::Call::Ping, SOON), answer) }).await;
+    reply.expect("it is answered");
+}
+
+#[tokio::test]
+async fn calls_leave_their_connection_when_its_peer_has_restarted() {
+    let (client, mut server) = (Node::start().await, Node::start().await);
+    let views = watch::Sender::new(view_after(0, &client, &server));
+    client.link.follow(views.subscribe());
+    for (restarts, connections) in [(0, 1), (0, 1), (1, 2), (1, 2)] {
+        views.send_replace(view_after(restarts, &client, &server));
+        ping(&client, server.peer(Carrier::Quic), &mut server).await;
+        assert_eq!(client.entry_of(&server).counters.connects.get(), connections);
+    }
+}
+
+#[tokio::test]
+async fn a_connection_is_given_up_when_a_call_gets_no_packet_in_return() {
+    let (client, mut server) = (client(impatient()).await, Node::start().await);
+    let (direct, path) =
+        (server.peer(Carrier::Quic), tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    let to = Peer { address: path.local_addr().unwrap(), ..direct };
+    let carry = async {
+        let mut datagram = [0; 2_048];
+        loop {
+            let (bytes, from) = path.recv_from(&mut datagram).await.unwrap();
+            let next = if from == direct.address { client.peer(Carrier::Quic) } else { direct };
+            path.send_to(&datagram[..bytes], next.address).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = ping(&client, to, &mut server) => {}
+        () = carry => {}
+    }
+
+    // From here on, the path drops all packets. A new handshake begins with an Initial packet (RFC 9000 section 17.2.2).
+    let new_handshake = async {
+        let mut datagram = [0; 2_048];
+        while datagram[0] & 0xb0 != 0x80 {
+            path.recv(&mut datagram).await.unwrap();
+        }
+    };
+    tokio::select! {
+        outcome = client.link.call(to, wire::Call::Ping, 2 * SOON) => panic!("{outcome:?}"),
+        () = soon(new_handshake) => {}
     }
 }
