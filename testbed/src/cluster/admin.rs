@@ -5,7 +5,6 @@ use std::{net::SocketAddr, time::Duration};
 use anyhow::{Context, anyhow, ensure};
 use http::Method;
 
-use super::LOOK_TIMEOUT;
 use crate::client::{Client, HttpRequest, HttpResponse, RequestError};
 
 /// Nodes answer GET requests from memory.
@@ -47,11 +46,7 @@ impl Admin {
     }
 
     /// `GET path` of a node that may be dead, or paused.
-    pub(super) async fn look(&self, path: &str) -> anyhow::Result<HttpResponse> {
-        self.get_in(path, LOOK_TIMEOUT).await
-    }
-
-    async fn get_in(&self, path: &str, timeout: Duration) -> anyhow::Result<HttpResponse> {
+    pub(super) async fn get_in(&self, path: &str, timeout: Duration) -> anyhow::Result<HttpResponse> {
         let ask = self.ask(path);
         let asked = tokio::time::timeout(timeout, async {
             match self.client.ask(&ask).await {

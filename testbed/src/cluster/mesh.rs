@@ -35,7 +35,8 @@ pub fn start_mesh<'a, T>(
     let client = Client::new(LOOK_TIMEOUT, ANSWER_BYTES_MAX);
     let admin = |node: &Node| Admin { address: node.admin, token: None, client: client.clone() };
     let admins: Vec<Admin> = nodes.iter().map(admin).collect();
-    let poll = || async { Ok((nodes.clone(), join_all(admins.iter().map(Admin::view)).await)) };
+    let poll =
+        || async { Ok((nodes.clone(), join_all(admins.iter().map(|admin| admin.view(LOOK_TIMEOUT))).await)) };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(wait_until_settled(poll, SETTLE_TIMEOUT, &mut |_| ()))?;
     Ok((nodes, started))

@@ -55,7 +55,7 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// The pause between two questions to each of so many nodes. Beyond a dozen, the answers would take the CPU that they need to settle.
 fn pause_among(nodes: usize) -> Duration {
-    ASK_EVERY * (nodes * nodes / 200).clamp(1, 30) as u32
+    ASK_EVERY * (nodes * nodes / 200).clamp(1, 50) as u32
 }
 
 /// A node that reports its status more slowly counts as unhealthy.
@@ -272,7 +272,7 @@ impl Cluster {
         let (node, admin) = (self.node(name)?, self.admin(name)?);
         let (begun, pause) = (Instant::now(), pause_among(self.state().nodes.len()));
         loop {
-            let answer = admin.look(path).await;
+            let answer = admin.get_in(path, LOOK_TIMEOUT).await;
             if answer.as_ref().is_ok_and(|answer| answer.status.is_success()) {
                 return Ok(());
             }

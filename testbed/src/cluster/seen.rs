@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::{Admin, Cluster, Node, Progress, pause_among};
+use super::{Admin, Cluster, LOOK_TIMEOUT, Node, Progress, pause_among};
 
 /// The interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
@@ -111,7 +111,9 @@ impl Cluster {
         if !node.is_alive() {
             bail!("it does not run");
         }
-        self.admin(&node.name)?.view().await
+        // A large mesh on a small machine answers late, and would never count as settled.
+        let within = LOOK_TIMEOUT.max(4 * pause_among(self.state().nodes.len()));
+        self.admin(&node.name)?.view(within).await
     }
 
     /// Asks these nodes at once what they see.
@@ -157,10 +159,10 @@ impl Cluster {
 }
 
 impl Admin {
-    pub(super) async fn view(&self) -> anyhow::Result<NodeView> {
-        let ready = self.look("/readyz").await?.status.is_success();
-        let peers = self.look("/v1/peers").await?.json()?;
-        let status = self.look("/v1/status").await?.json()?;
+    pub(super) async fn view(&self, within: Duration) -> anyhow::Result<NodeView> {
+        let ready = self.get_in("/readyz", within).await?.status.is_success();
+        let peers = self.get_in("/v1/peers", within).await?.json()?;
+        let status = self.get_in("/v1/status", within).await?.json()?;
         Ok(NodeView { ready, peers, status })
     }
 }
