@@ -215,6 +215,8 @@ impl Leases {
         let Parts { clock, fence, view, .. } = &self.0.parts;
         // This allows two timeouts per region, and ends the round well before any other lease expires.
         let timeout = (*fence / (2 * RENEWALS)).clamp(CALL_TIMEOUT.0, CALL_TIMEOUT.1);
+        // In a mesh that is short of CPU, each node that gave up on its delegate would add to the load of the leaders.
+        let timeout = heads.pace().stretched(timeout).min(*fence / 3).max(timeout);
         let mut ends_within = *fence / 2;
         let mut by_delegate = false;
         if let Some(delegate) = self.delegate() {
@@ -237,7 +239,7 @@ impl Leases {
         join_all(due.into_iter().map(|region| async move {
             let asked = self.renew_one(heads, region.clone(), asked_max, timeout);
             let is_renewed = tokio::time::timeout(2 * timeout, asked).await.unwrap_or(false);
-            self.note_try(region, is_renewed);
+            self.note_try(region, is_renewed, heads.pace());
         }))
         .await;
     }
@@ -254,7 +256,7 @@ impl Leases {
         });
     }
 
-    fn note_try(&self, region: Region, is_renewed: bool) {
+    fn note_try(&self, region: Region, is_renewed: bool, pace: Pace) {
         let Parts { clock, counters, .. } = &self.0.parts;
         let mut unreached = self.0.unreached.lock();
         if is_renewed {
@@ -263,7 +265,7 @@ impl Leases {
         }
         counters.unanswered.increment();
         let last = unreached.entry(region).or_insert(Unreached { pause: LEAVE_TO_DELEGATE, next_ms: 0 });
-        last.next_ms = clock.up_ms() + millis(last.pause.advance());
+        last.next_ms = clock.up_ms() + millis(pace.stretched(last.pause.advance()));
     }
 
     /// The regions on which there is no lease, or one that ends within this time.

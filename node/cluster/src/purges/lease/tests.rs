@@ -13,8 +13,9 @@ const FENCE_MS: u64 = 5_000;
 #[derive(Default)]
 struct Script {
     own: Mutex<Option<Version>>,
-    /// How long the own region takes to respond.
+    /// How long the own region and the delegate take to respond.
     delay: Mutex<Duration>,
+    pace: Mutex<Pace>,
     heads: Mutex<HashMap<NodeId, Lease>>,
     leases: Mutex<HashMap<NodeId, Vec<Lease>>>,
     asked: Mutex<Vec<(&'static str, Option<NodeId>)>>,
@@ -32,9 +33,14 @@ impl Heads for Script {
         std::future::ready(self.heads.lock().get(&node).cloned()).boxed()
     }
 
-    fn leases(&self, node: NodeId, _: Duration) -> BoxFuture<'static, Option<Vec<Lease>>> {
+    fn leases(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Vec<Lease>>> {
         self.asked.lock().push(("leases", Some(node)));
-        std::future::ready(self.leases.lock().get(&node).cloned()).boxed()
+        let (delay, leases) = (*self.delay.lock(), self.leases.lock().get(&node).cloned());
+        sleep(delay.min(timeout)).map(move |()| leases.filter(|_| delay <= timeout)).boxed()
+    }
+
+    fn pace(&self) -> Pace {
+        *self.pace.lock()
     }
 }
 
@@ -159,6 +165,19 @@ async fn a_region_in_trouble_is_left_to_the_delegate_while_that_answers() {
 
     world.script.leases.lock().clear();
     assert_eq!(tries_in_a_minute().await, 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_late_itself_waits_for_a_late_delegate_instead_of_asking_the_region() {
+    for (lateness_ms, asks_region) in [(0, true), (100, false)] {
+        let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 3)]);
+        world.script.leases.lock().insert(node(1), vec![lease("eu", 3, FENCE_MS)]);
+        *world.script.delay.lock() = Duration::from_secs(1);
+        world.script.pace.lock().lateness = Duration::from_millis(lateness_ms);
+        world.renew().await;
+        assert_eq!(world.asked().contains(&("own", None)), asks_region);
+        assert_eq!(world.is_fenced(), !asks_region);
+    }
 }
 
 #[tokio::test(start_paused = true)]
