@@ -15,6 +15,8 @@ pub mod memory;
 pub mod metrics;
 pub mod per_core;
 pub mod pool;
+#[doc(hidden)]
+pub mod quic_runtime;
 pub mod records;
 pub mod secret;
 pub mod sigv4;

@@ -25,8 +25,7 @@ use super::{
     peers::CALLS_MAX,
     settings::{LinkError, Settings},
     slots::Slots,
-    tls,
-    turns::LongTurns,
+    tls, turns,
 };
 
 /// The window of one request fits the longest call.
@@ -63,9 +62,8 @@ pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpo
     let refused = |source| LinkError::Listen { address: settings.listen_quic, source };
     let socket = listen::quic(settings.listen_quic).map_err(refused)?;
     let port = Mutex::new(Some(socket.try_clone().map_err(refused)?));
-    let runtime = Arc::new(LongTurns);
     let endpoint =
-        Endpoint::new(EndpointConfig::default(), Some(server), socket, runtime).map_err(refused)?;
+        Endpoint::new(EndpointConfig::default(), Some(server), socket, turns::runtime()).map_err(refused)?;
     let dialler =
         Dialler { endpoint: Mutex::new(endpoint.clone()), port, config: ClientConfig::new(Arc::new(client)) };
     Ok((endpoint, dialler))
@@ -89,7 +87,7 @@ impl Dialler {
             endpoint.rebind(UdpSocket::bind(any_port)?)?;
         }
         *endpoint =
-            Endpoint::new(EndpointConfig::default(), None, listen::quic(any_port)?, Arc::new(LongTurns))?;
+            Endpoint::new(EndpointConfig::default(), None, listen::quic(any_port)?, turns::runtime())?;
         *self.port.lock() = None;
         Ok(())
     }

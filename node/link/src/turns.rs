@@ -5,26 +5,24 @@
 
 use std::{
     future::poll_fn,
-    io,
-    net::UdpSocket,
-    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, Wake, Waker},
-    time::Instant,
 };
 
-use futures_util::{future::BoxFuture, task::AtomicWaker};
-use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use futures_util::task::AtomicWaker;
+use quinn::Runtime;
+use starling_base::quic_runtime::{self, Task};
 
 /// A flood of packets still leaves the other tasks their turn.
 const TURNS_MAX: usize = 16;
 
 /// Tokio, on which a task that yields gets several turns in a row.
-#[derive(Debug)]
-pub(super) struct LongTurns;
+pub(super) fn runtime() -> Arc<dyn Runtime> {
+    quic_runtime::wrapping_tasks(in_long_turns)
+}
 
 /// Tells a task that has yielded from one that waits.
 #[derive(Default)]
@@ -44,7 +42,7 @@ impl Wake for Wakes {
     }
 }
 
-fn in_long_turns(mut task: BoxFuture<'static, ()>) -> impl Future<Output = ()> {
+fn in_long_turns(mut task: Task) -> impl Future<Output = ()> {
     let wakes = Arc::<Wakes>::default();
     let waker = Waker::from(Arc::clone(&wakes));
     poll_fn(move |context| {
@@ -58,24 +56,6 @@ fn in_long_turns(mut task: BoxFuture<'static, ()>) -> impl Future<Output = ()> {
         }
         Poll::Pending
     })
-}
-
-impl Runtime for LongTurns {
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
-        TokioRuntime.spawn(Box::pin(in_long_turns(task)));
-    }
-
-    fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
-    }
-
-    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        TokioRuntime.wrap_udp_socket(socket)
-    }
-
-    fn now(&self) -> Instant {
-        TokioRuntime.now()
-    }
 }
 
 #[cfg(test)]

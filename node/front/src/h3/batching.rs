@@ -7,18 +7,17 @@ use std::{
     cell::RefCell,
     future::poll_fn,
     io::{self, IoSliceMut},
-    net::{IpAddr, SocketAddr, UdpSocket},
+    net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Instant,
 };
 
-use futures_util::future::BoxFuture;
 use quinn::{
-    AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller,
+    AsyncUdpSocket, Runtime, UdpPoller,
     udp::{EcnCodepoint, RecvMeta, Transmit},
 };
+use starling_base::quic_runtime::{self, Task};
 
 /// The kernel takes a batch as one UDP datagram over IPv4.
 const BYTES_MAX: usize = 65_507;
@@ -27,7 +26,7 @@ tokio::task_local! {
     static BATCH: RefCell<Batch>;
 }
 
-/// The socket of an endpoint, which must also be its runtime.
+/// The socket of an endpoint, which must also use its [runtime](Self::runtime).
 #[derive(Debug)]
 pub(super) struct BatchingSocket(pub(super) Arc<dyn AsyncUdpSocket>);
 
@@ -99,7 +98,7 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// Polls a task of `quinn` again while the packets of another such turn would fit the batch.
-fn poll_turns(task: &mut BoxFuture<'static, ()>, context: &mut Context<'_>) -> Poll<()> {
+fn poll_turns(task: &mut Task, context: &mut Context<'_>) -> Poll<()> {
     let joinable_bytes = || {
         BATCH.with(|batch| {
             let batch = batch.borrow();
@@ -117,10 +116,7 @@ fn poll_turns(task: &mut BoxFuture<'static, ()>, context: &mut Context<'_>) -> P
 }
 
 /// Runs a task of `quinn`, and sends its batch whenever it yields.
-fn with_batches(
-    mut task: BoxFuture<'static, ()>,
-    socket: Arc<dyn AsyncUdpSocket>,
-) -> impl Future<Output = ()> {
+fn with_batches(mut task: Task, socket: Arc<dyn AsyncUdpSocket>) -> impl Future<Output = ()> {
     let mut poller = None;
     let run = poll_fn(move |context| {
         let polled = poll_turns(&mut task, context);
@@ -135,21 +131,10 @@ fn with_batches(
     BATCH.scope(RefCell::default(), run)
 }
 
-impl Runtime for BatchingSocket {
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
-        TokioRuntime.spawn(Box::pin(with_batches(task, Arc::clone(&self.0))));
-    }
-
-    fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
-    }
-
-    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        TokioRuntime.wrap_udp_socket(socket)
-    }
-
-    fn now(&self) -> Instant {
-        TokioRuntime.now()
+impl BatchingSocket {
+    pub(super) fn runtime(&self) -> Arc<dyn Runtime> {
+        let socket = Arc::clone(&self.0);
+        quic_runtime::wrapping_tasks(move |task| with_batches(task, Arc::clone(&socket)))
     }
 }
 

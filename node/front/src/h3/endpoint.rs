@@ -108,11 +108,12 @@ impl Listener {
             if let Some(flows) = flows.cloned() {
                 socket = Arc::new(PassingSocket { socket, address, flows });
             }
-            let batching = Arc::new(BatchingSocket(socket));
-            let socket = Arc::new(LimitedSocket::new(batching.clone()));
+            let batching = BatchingSocket(socket);
+            let runtime = batching.runtime();
+            let socket = Arc::new(LimitedSocket::new(Arc::new(batching)));
             let own = endpoint_config(ids.clone(), place);
             let endpoint =
-                Endpoint::new_with_abstract_socket(own, Some(config.clone()), socket.clone(), batching)?;
+                Endpoint::new_with_abstract_socket(own, Some(config.clone()), socket.clone(), runtime)?;
             io::Result::Ok(SocketEndpoint { socket, endpoint })
         };
         let endpoints = port.own.iter().enumerate().map(endpoint).collect::<io::Result<_>>()?;
