@@ -23,7 +23,7 @@ use super::{
     frame::{self, Expect, Frame, Framed, Kind},
     peers::PeerEntry,
     policy::{Process, UNSENDABLE},
-    response::{InFlight, PendingResponse},
+    response::{Fetching, InFlight, PendingResponse},
     settings::{Carrier, Peer},
     slots::{Slot, Slots},
     warm::{Demand, SPARES_IN_USE},
@@ -86,8 +86,8 @@ impl Inner {
         );
         let (link, address) = (self.clone(), far_tcp.unwrap_or(to.address));
         let quic = (far_tcp.is_some() && framed.is_connection()).then_some(to);
-        let mut request =
-            InFlight { link, peer, asked, address, quic, framed: Some(framed), place, is_control: false };
+        let flight = InFlight { peer, address, framed: Some(framed), place, is_control: false };
+        let mut request = Fetching { link, asked, quic, flight };
         match first {
             Frame::Working | Frame::Progress(_) | Frame::Answer(_) => Ok(PendingResponse { request, first }),
             other => Err(request.no_answer(other)),
@@ -119,17 +119,8 @@ impl Inner {
                 protocol,
             };
             let (framed, first, took) = self.put(outbound).await?;
-            let (link, peer, is_control) = (self.clone(), peer.clone(), control.is_some());
-            let mut request = InFlight {
-                link,
-                peer,
-                asked: self.policy.process_of(to.id),
-                address: to.address,
-                quic: None,
-                framed: Some(framed),
-                place,
-                is_control,
-            };
+            let (peer, is_control) = (peer.clone(), control.is_some());
+            let mut request = InFlight { peer, address: to.address, framed: Some(framed), place, is_control };
             match first {
                 Frame::Reply(reply) => {
                     request.over();

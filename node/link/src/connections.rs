@@ -249,7 +249,9 @@ impl Inner {
             }
         });
         let (connection, (send, recv), is_fresh) = opened.await.unwrap_or(Err(AskErrorKind::Connect))?;
-        if let Some(open) = &mut *shared.open.lock() {
+        if of == Use::Call
+            && let Some(open) = &mut *shared.open.lock()
+        {
             open.note_request();
         }
         let window = (shared.window == OWN).then(|| GrowingWindow::new(connection));

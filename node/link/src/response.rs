@@ -25,7 +25,7 @@ const SILENCES_MAX: usize = 4;
 
 /// A request that the peer has acknowledged.
 pub struct PendingResponse {
-    pub(super) request: InFlight,
+    pub(super) request: Fetching,
     /// The frame that has acknowledged it.
     pub(super) first: Frame,
 }
@@ -37,7 +37,7 @@ pub struct Answered {
 
 /// A streaming body. Dropping it early cancels the request.
 pub struct Body {
-    request: InFlight,
+    request: Fetching,
     is_given_up: bool,
 }
 
@@ -71,16 +71,16 @@ impl Body {
     /// Returns the next bytes, or `None` after the end or an error. It is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, AskError>> {
         let request = &mut self.request;
-        request.framed.as_ref()?;
+        request.flight.framed.as_ref()?;
         loop {
             return match request.next().await {
                 Ok(Frame::Data(bytes)) => {
-                    request.peer.asking.count(&mut request.place, bytes.len());
+                    request.flight.peer.asking.count(&mut request.flight.place, bytes.len());
                     Some(Ok(bytes))
                 }
                 Ok(Frame::Working) => continue,
                 Ok(Frame::End) => {
-                    request.over();
+                    request.flight.over();
                     None
                 }
                 Ok(other) => {
@@ -100,26 +100,24 @@ impl Body {
 
     #[cfg(test)]
     pub(super) fn is_over_tcp(&self) -> bool {
-        self.request.framed.as_ref().is_some_and(Framed::is_connection)
+        self.request.flight.framed.as_ref().is_some_and(Framed::is_connection)
     }
 }
 
-pub(super) struct InFlight {
+/// A fetch whose response is being read.
+pub(super) struct Fetching {
     pub link: Arc<Inner>,
-    pub peer: Arc<PeerEntry>,
     pub asked: Process,
-    pub address: SocketAddr,
     /// The same peer over QUIC, if this is a fetch from another PoP over TCP.
     pub quic: Option<Peer>,
-    /// `None` once the response has ended or failed.
-    pub framed: Option<Framed>,
-    pub place: Slot,
-    pub is_control: bool,
+    pub flight: InFlight,
 }
 
-impl InFlight {
+impl Fetching {
     async fn next(&mut self) -> Result<Frame, AskError> {
-        let Some(framed) = &mut self.framed else { return Err(AskErrorKind::Broken.of(self.peer.id)) };
+        let Some(framed) = &mut self.flight.framed else {
+            return Err(AskErrorKind::Broken.of(self.flight.peer.id));
+        };
         // Most frames arrive with an earlier one, and need no timer.
         match framed.next_buffered(Expect::Answer) {
             Ok(Some(frame)) => return Ok(frame),
@@ -135,7 +133,7 @@ impl InFlight {
                 Ok(Err(error)) => break error.into(),
                 Err(Silent::Connection) if silences < SILENCES_MAX => silences += 1,
                 Err(Silent::Connection) => {
-                    self.peer.shun_tcp();
+                    self.flight.peer.shun_tcp();
                     break AskErrorKind::Silent;
                 }
                 Err(Silent::Peer) => break AskErrorKind::Silent,
@@ -146,15 +144,32 @@ impl InFlight {
 
     /// Converts a terminal or unexpected frame to an error, and counts it.
     pub fn no_answer(&mut self, frame: Frame) -> AskError {
-        match self.ending(frame) {
+        match self.flight.ending(frame) {
             kind @ AskErrorKind::Protocol(_) => self.failed(kind),
             kind => {
-                self.peer.counters.failed(&kind);
-                kind.of(self.peer.id)
+                self.flight.peer.counters.failed(&kind);
+                kind.of(self.flight.peer.id)
             }
         }
     }
 
+    fn failed(&mut self, kind: AskErrorKind) -> AskError {
+        self.flight.framed = None;
+        self.link.failed(&self.flight.peer, self.asked, kind)
+    }
+}
+
+/// What a call or a fetch holds until its response ends.
+pub(super) struct InFlight {
+    pub peer: Arc<PeerEntry>,
+    pub address: SocketAddr,
+    /// `None` once the response has ended or failed.
+    pub framed: Option<Framed>,
+    pub place: Slot,
+    pub is_control: bool,
+}
+
+impl InFlight {
     /// Ends the request at a terminal or unexpected frame.
     pub fn ending(&mut self, frame: Frame) -> AskErrorKind {
         let kind = match frame {
@@ -167,11 +182,6 @@ impl InFlight {
         };
         self.over();
         kind
-    }
-
-    fn failed(&mut self, kind: AskErrorKind) -> AskError {
-        self.framed = None;
-        self.link.failed(&self.peer, self.asked, kind)
     }
 
     /// Releases the connection for reuse after a clean end.
