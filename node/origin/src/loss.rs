@@ -1,15 +1,11 @@
 //! Notices that the path from an origin keeps losing packets. The receiver sees a loss as segments that arrive behind a gap.
 
-use std::time::Duration;
-
 use starling_base::tcp;
 
 /// The kernel is asked after so many bytes. The last 32 of these stretches count.
 const STRETCH_BYTES: u64 = 64 << 10;
 /// One loss can show in two stretches, and says nothing about a path.
 const LOSSY_STRETCHES_MIN: u32 = 3;
-/// A connection this short recovers at once, so the kernel is not asked again.
-const NEAR: Duration = Duration::from_millis(2);
 
 /// The recent losses of one connection.
 #[derive(Default)]
@@ -27,7 +23,8 @@ impl Losses {
         if bytes.saturating_sub(self.looked_at_bytes) < STRETCH_BYTES {
             return None;
         }
-        let Some(info) = info().filter(|info| info.rtt_min >= NEAR) else {
+        let Some(info) = info().filter(|info| !info.is_near()) else {
+            // The kernel is not asked again.
             self.looked_at_bytes = u64::MAX;
             return None;
         };
@@ -40,6 +37,8 @@ impl Losses {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     /// Whether a download with a gap in these stretches ever counts as lossy.

@@ -56,6 +56,14 @@ pub struct Info {
     pub received_out_of_order: u32,
 }
 
+impl Info {
+    /// Whether the round trip is so short that the connection needs no large window, and recovers from a loss at once.
+    #[doc(hidden)]
+    pub fn is_near(&self) -> bool {
+        self.rtt_min < NEAR
+    }
+}
+
 pub fn info(socket: &TcpStream) -> Option<Info> {
     let words = read_info(socket)?;
     let [_state, _congestion, repetitions, probes] = words[0].to_ne_bytes();
@@ -93,7 +101,7 @@ fn read_info(socket: &TcpStream) -> Option<[u32; 57]> {
 /// Keeps the kernel from growing the receive buffer of a connection that needs no large window. A paused download would fill
 /// megabytes there, and at `net.ipv4.tcp_mem` all connections of the machine slow down.
 pub fn bound_buffer_if_near(socket: &TcpStream) {
-    if info(socket).is_some_and(|info| info.rtt_min < NEAR) {
+    if info(socket).is_some_and(|info| info.is_near()) {
         // The connection works without it.
         let _ = setsockopt(socket, RcvBuf, &NEAR_BUFFER_BYTES);
     }

@@ -118,7 +118,7 @@ impl Refill {
         })
     }
 
-    pub(super) fn may_be_link(&self, object: &Object) -> bool {
+    fn may_be_link(&self, object: &Object) -> bool {
         joining::may_be_link(&self.request, &object.head)
     }
 

@@ -102,6 +102,7 @@ impl Pump {
     async fn copy(&mut self) -> Result<(), &'static str> {
         let mut chunk = Bytes::new();
         let mut waiting = Waiting::default();
+        let mut has_noted_loss = false;
         let block_bytes = self.cache.store.slice_bytes();
         while let Some(room) = self.writer.room() {
             // A reader leaves as soon as it has its bytes, but peers ask for whole blocks. So a block that has begun is
@@ -119,7 +120,8 @@ impl Pump {
                     () = deserted(&self.writer, self.download.as_deref()), if may_leave => return Ok(()),
                     next = self.body.next() => next.ok_or(BAD_RESPONSE)?.map_err(|error| error.why)?,
                 };
-                if matches!(&self.body, ReplyBody::Origin(body) if body.loses_packets()) {
+                if !has_noted_loss && matches!(&self.body, ReplyBody::Origin(body) if body.loses_packets()) {
+                    has_noted_loss = true;
                     self.writer.note_packet_loss();
                 }
                 let unwanted = (self.writer.position() - self.rest.start).min(chunk.len() as u64);

@@ -38,7 +38,7 @@ pub struct FillingReader {
     /// `None` if gaps must not be filled.
     refill: Option<Arc<Refill>>,
     pub(super) pace: Pace,
-    may_be_link: bool,
+    repeatable: Repeatable,
     can_resume: bool,
     /// The position at which it looks ahead again.
     look_at: u64,
@@ -69,7 +69,7 @@ impl FillingReader {
             pace: refill
                 .as_ref()
                 .map_or_else(|| Pace::new(false, Instant::now()), |refill| refill.pace(&range)),
-            may_be_link: refill.as_ref().is_some_and(|refill| refill.may_be_link(&object)),
+            repeatable: refill.as_ref().map_or(Repeatable::Yes, |refill| refill.repeatable(&object)),
             can_resume,
             end: range.end,
             look_at: 0,
@@ -174,7 +174,7 @@ impl FillingReader {
         let (position, block) = (self.reader.position(), refill.cache.store.slice_bytes());
         self.look_at = (position + 1).next_multiple_of(block);
         let has_failed = refill.has_failed.load(Relaxed);
-        if has_failed || self.may_be_link {
+        if has_failed || self.may_be_link() {
             self.pace.use_few_lanes();
         }
         if self.object.body.is_in_transit() {
@@ -192,7 +192,7 @@ impl FillingReader {
                 continue;
             }
             let fetches = Arc::strong_count(refill) as u64 - 1;
-            if has_failed || (self.may_be_link && fetches > 0) || !self.can_resume {
+            if has_failed || (self.may_be_link() && fetches > 0) || !self.can_resume {
                 break;
             }
             if gap.start < self.fetched_until {
@@ -213,10 +213,14 @@ impl FillingReader {
         self.reader.follow(horizon);
     }
 
+    fn may_be_link(&self) -> bool {
+        self.repeatable == Repeatable::No
+    }
+
     /// Lets a response in progress fill the gap at `at`, unless the blocks are to come over further connections.
     fn extend_fill(&self, refill: &Refill, at: u64) -> Option<u64> {
         let block = refill.cache.store.slice_bytes();
-        let reach_max = if self.may_be_link || refill.has_failed.load(Relaxed) {
+        let reach_max = if self.may_be_link() || refill.has_failed.load(Relaxed) {
             u64::MAX
         } else if refill.is_for_blocks {
             self.end
@@ -230,7 +234,7 @@ impl FillingReader {
         let reach_max_of = |Supplier { hop, loses_packets }| {
             let may_split = hop != Hop::Origin
                 || refill.service.is_immutable
-                || (loses_packets && refill.repeatable(&self.object) == Repeatable::Yes);
+                || (loses_packets && self.repeatable == Repeatable::Yes);
             if may_split { reach_max } else { u64::MAX }
         };
         let until = (self.reader.position() + self.pace.lead() + 1).min(self.end);
