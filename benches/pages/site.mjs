@@ -26,10 +26,28 @@ export const PAGES = [imagesPage(), deferredPage(), scriptsPage(), privatePage()
 
 /** The browser learns of the largest image late, when 25 others already fill the link. */
 function imagesPage() {
+  return galleryPage('images', {
+    heroAttributes: 'fetchpriority="high"',
+    head: '<script src="/jquery.js"></script>',
+    parts: { '/jquery.js': library('jquery/dist/jquery.min.js') },
+  });
+}
+
+/** The page marks nothing as urgent, so the largest image is raised only once the browser has laid it out. */
+function deferredPage() {
+  return galleryPage('deferred', { heroAttributes: 'width="600" height="400"', head: '', parts: {} });
+}
+
+/**
+ * A page of 25 photos, above which a deferred script inserts the largest image.
+ * @param {string} name
+ * @param {{ heroAttributes: string, head: string, parts: Record<string, Buffer> }} own
+ */
+function galleryPage(name, { heroAttributes, head, parts }) {
   const photos = gallery(25);
-  return page('images', {
+  return page(name, {
     head: `${STYLE_SHEET}
-      <script src="/jquery.js"></script>
+      ${head}
       <script defer src="/vue.js"></script>
       <script defer src="/chart.js"></script>
       <script defer src="/hero.js"></script>`,
@@ -37,30 +55,10 @@ function imagesPage() {
     parts: {
       ...STYLE_PARTS,
       ...photos.parts,
-      '/jquery.js': library('jquery/dist/jquery.min.js'),
+      ...parts,
       '/vue.js': library('vue/dist/vue.global.prod.js'),
       '/chart.js': library('chart.js/dist/chart.umd.js'),
-      '/hero.js': Buffer.from(`hero.innerHTML = '<img id="largest" fetchpriority="high" src="/hero.png">';`),
-      '/hero.png': noisePng(600, 400),
-    },
-  });
-}
-
-/** The page marks nothing as urgent, so the largest image is raised only once the browser has laid it out. */
-function deferredPage() {
-  const photos = gallery(25);
-  return page('deferred', {
-    head: `${STYLE_SHEET}
-      <script defer src="/vue.js"></script>
-      <script defer src="/chart.js"></script>
-      <script defer src="/insert.js"></script>`,
-    body: `<div id="hero" style="height: 400px"></div><p>${PROSE}</p>${photos.html}`,
-    parts: {
-      ...STYLE_PARTS,
-      ...photos.parts,
-      '/vue.js': library('vue/dist/vue.global.prod.js'),
-      '/chart.js': library('chart.js/dist/chart.umd.js'),
-      '/insert.js': Buffer.from(`hero.innerHTML = '<img id="largest" src="/hero.png" width="600" height="400">';`),
+      '/hero.js': Buffer.from(`hero.innerHTML = '<img id="largest" ${heroAttributes} src="/hero.png">';`),
       '/hero.png': noisePng(600, 400),
     },
   });
