@@ -213,9 +213,10 @@ impl Leases {
 
     async fn renew(&self, heads: &dyn Heads) {
         let Parts { clock, fence, view, .. } = &self.0.parts;
-        // This allows two timeouts per region, and ends the round well before any other lease expires.
+        // This allows two timeouts per region, and ends the round of a punctual node well before any other lease expires.
         let timeout = (*fence / (2 * RENEWALS)).clamp(CALL_TIMEOUT.0, CALL_TIMEOUT.1);
         // In a mesh that is short of CPU, each node that gave up on its delegate would add to the load of the leaders.
+        // So a late node waits longer, even if its other leases expire meanwhile.
         let timeout = heads.pace().stretched(timeout).min(*fence / 3).max(timeout);
         let mut ends_within = *fence / 2;
         let mut by_delegate = false;
