@@ -182,6 +182,10 @@ impl Cluster {
 
     /// The current state.
     pub fn state(&self) -> State {
+        self.with_state(State::clone)
+    }
+
+    fn with_state<T>(&self, take: impl FnOnce(&State) -> T) -> T {
         let mut read = self.inner.read.lock();
         let version = self.inner.state_dir.version();
         if version != read.0
@@ -189,7 +193,12 @@ impl Cluster {
         {
             *read = (version, state);
         }
-        read.1.clone()
+        take(&read.1)
+    }
+
+    /// The pause between two questions to one node.
+    fn question_pause(&self) -> Duration {
+        pause_among(self.with_state(|state| state.nodes.len()))
     }
 
     pub fn dir(&self) -> &Path {
@@ -270,7 +279,7 @@ impl Cluster {
 
     async fn answers(&self, name: &str, path: &str, time_limit: Duration) -> anyhow::Result<()> {
         let (node, admin) = (self.node(name)?, self.admin(name)?);
-        let (begun, pause) = (Instant::now(), pause_among(self.state().nodes.len()));
+        let (begun, pause) = (Instant::now(), self.question_pause());
         loop {
             let answer = admin.get_in(path, LOOK_TIMEOUT).await;
             if answer.as_ref().is_ok_and(|answer| answer.status.is_success()) {

@@ -112,7 +112,7 @@ impl Cluster {
             bail!("it does not run");
         }
         // A large mesh on a small machine answers late, and would never count as settled.
-        let within = LOOK_TIMEOUT.max(4 * pause_among(self.state().nodes.len()));
+        let within = LOOK_TIMEOUT.max(4 * self.question_pause());
         self.admin(&node.name)?.view(within).await
     }
 
