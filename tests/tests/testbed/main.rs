@@ -101,10 +101,11 @@ impl Testbed {
     /// Runs the command and asserts success.
     async fn done(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments).await;
-        let is_finding =
-            |line: &&str| [" s [", "FAIL", "lacks ", "aborted"].iter().any(|mark| line.contains(mark));
+        let is_finding = |line: &&str| {
+            [" s [", "FAIL", ", attempt ", "lacks ", "aborted"].iter().any(|mark| line.contains(mark))
+        };
         // The summary of a run shows only the first lines of a failure.
-        let findings = output.stdout.lines().filter(is_finding).take(4);
+        let findings = output.stdout.lines().filter(is_finding).take(5);
         let findings = Vec::from_iter(findings.chain(output.stderr.lines().take(4)));
         assert_eq!(output.code, Some(0), "{findings:?}\n{arguments:?}\n{}{}", output.stdout, output.stderr);
         output.stdout
