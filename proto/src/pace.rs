@@ -39,6 +39,8 @@ pub enum Timer {
     LagCheck,
     /// The pause between a leader's looks at the speed of its commits. Each trial commit goes to all nodes.
     SpeedCheck,
+    /// The pause between a leader's trials of a region whose commits are slow.
+    SpeedRetry,
     /// The pause between two probes of a path that fetches avoid.
     PathProbe,
 }
@@ -67,6 +69,7 @@ impl Timer {
             Self::Enrolment => (5_000, 0, 500, 60_000),
             Self::LagCheck => (1_000, 0, 0, 0),
             Self::SpeedCheck => (1_000, 0, 10, 5_000),
+            Self::SpeedRetry => (10_000, 0, 0, 0),
             Self::PathProbe => (1_000, 0, 0, 0),
         };
         Row { base_ms, round_trips, ms_per_node, sized_ms_max }
@@ -95,12 +98,32 @@ impl Pace {
         self.slowed(timeout).saturating_add(2 * self.round_trip)
     }
 
+    /// How many times as long this node takes for everything. It is at least 1.
+    pub fn slowdown(self) -> f64 {
+        self.lateness.div_duration_f64(LATENESS_FREE).clamp(1.0, SLOWDOWN_MAX)
+    }
+
     fn slowed(self, time: Duration) -> Duration {
-        let slowdown = self.lateness.div_duration_f64(LATENESS_FREE).min(SLOWDOWN_MAX);
-        if slowdown <= 1.0 {
+        if self.slowdown() == 1.0 {
             return time;
         }
-        Duration::try_from_secs_f64(time.as_secs_f64() * slowdown).unwrap_or(Duration::MAX)
+        Duration::try_from_secs_f64(time.as_secs_f64() * self.slowdown()).unwrap_or(Duration::MAX)
+    }
+}
+
+/// The time of a state machine whose intervals and retries all follow the pace.
+#[derive(Debug, Default)]
+pub struct PacedClock {
+    read_at_ms: u64,
+    paced_ms: f64,
+}
+
+impl PacedClock {
+    /// Turns a monotonic time into one that has passed more slowly while the node was late.
+    pub fn read_ms(&mut self, now_ms: u64, pace: Pace) -> u64 {
+        self.paced_ms += now_ms.saturating_sub(self.read_at_ms) as f64 / pace.slowdown();
+        self.read_at_ms = self.read_at_ms.max(now_ms);
+        self.paced_ms as u64
     }
 }
 
@@ -122,6 +145,15 @@ mod tests {
     fn a_timeout_grows_with_lateness_up_to_a_limit() {
         let timeouts = [0, 20, 30, 80, 160, 60_000].map(|lateness_ms| ms(Timer::Call, lateness_ms, 3, 0));
         assert_eq!(timeouts, [2_000, 2_000, 3_000, 8_000, 16_000, 16_000]);
+    }
+
+    #[test]
+    fn a_paced_clock_loses_time_only_while_the_node_is_late() {
+        let mut clock = PacedClock::default();
+        let read = |(now_ms, lateness_ms)| {
+            clock.read_ms(now_ms, Pace { lateness: Duration::from_millis(lateness_ms), ..Pace::default() })
+        };
+        assert_eq!([(1_000, 0), (2_000, 80), (3_000, 20)].map(read), [1_000, 1_250, 2_250]);
     }
 
     #[test]

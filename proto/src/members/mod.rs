@@ -184,7 +184,13 @@ impl Members {
                 if for_ms >= self.settings.heartbeat_ms / 2 {
                     self.frugal_until_ms = now + FRUGAL_MS;
                 }
-                self.overlook(for_ms - for_ms / STARVED_SLOWDOWN, now);
+                let lost_ms = for_ms - for_ms / STARVED_SLOWDOWN;
+                self.overlook(lost_ms, now);
+                // The answers are late too, and each repeated ping goes through three further nodes.
+                self.near.values_mut().for_each(|record| record.pings.postpone(lost_ms));
+                if self.is_frugal() {
+                    self.following.next_ms += lost_ms;
+                }
             }
             Input::Silent(nodes) => self.on_silent(&nodes, now, &mut outputs),
             Input::Expected(roster) => (self.expected, self.has_changed) = (roster, true),

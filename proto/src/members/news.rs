@@ -52,7 +52,7 @@ pub(super) struct Following {
     listens_until_ms: UnixMs,
     /// When the request in flight was sent.
     asked_ms: Option<UnixMs>,
-    next_ms: UnixMs,
+    pub(super) next_ms: UnixMs,
     /// When the last request with an answer was sent.
     answered_ms: Option<UnixMs>,
     /// Each failure turns to another node.

@@ -55,6 +55,12 @@ impl Attempts {
         Some(number)
     }
 
+    pub(super) fn postpone(&mut self, by_ms: u64) {
+        if self.made > 0 {
+            self.next_ms = self.next_ms.saturating_add(by_ms);
+        }
+    }
+
     /// Resets the backoff, so that an attempt is due at once.
     pub(super) fn begin_again(&mut self) {
         *self = Self::default();

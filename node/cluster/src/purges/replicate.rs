@@ -30,7 +30,7 @@ use starling_link::Caller;
 use starling_proto::{
     NodeId,
     members::{PopMembers, View},
-    pace::Timer,
+    pace::{PacedClock, Timer},
     purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
     ring::ShieldRings,
     roster::Roster,
@@ -91,6 +91,8 @@ pub(super) struct Inner {
     /// When the search for peers began, by [`Clock::up_ms`]. It begins with [`Replicator::run`], since opening a disk can take long.
     seeks_since_ms: AtomicU64,
     replica: Mutex<Replica>,
+    /// A late node compares and repeats pushes less often, since both would make it and its peers later still.
+    replica_clock: Mutex<PacedClock>,
     report: mpsc::Sender<Input>,
     start: Mutex<Option<Start>>,
 }
@@ -130,6 +132,7 @@ impl Replicator {
             was_caught_up: AtomicBool::new(false),
             seeks_since_ms: AtomicU64::new(u64::MAX),
             replica,
+            replica_clock: Mutex::default(),
             report,
             start: Mutex::new(Some(Start { reports, catalog })),
             convergence: Convergence::default(),
@@ -288,8 +291,9 @@ impl Replicator {
 
     /// Runs the state machine, and records the acknowledgements in the input.
     fn decide(&self, input: Input) -> Vec<Output> {
-        let Parts { clock, ack_log, .. } = &self.0.parts;
-        let now_ms = clock.up_ms();
+        let Parts { clock, ack_log, link, .. } = &self.0.parts;
+        let (now_ms, pace) = (clock.up_ms(), link.pace(None));
+        let paced_ms = self.0.replica_clock.lock().read_ms(now_ms, pace);
         let mut replica = self.0.replica.lock();
         let mut reporters = Vec::new();
         match &input {
@@ -305,7 +309,7 @@ impl Replicator {
             Input::View(view) => reporters = view.members.changed_since(replica.members()),
             _ => {}
         }
-        let decisions = replica.handle(input, now_ms);
+        let decisions = replica.handle(input, paced_ms);
         if !reporters.is_empty() {
             let position = |node| Some((node, replica.reached(&self.0.own, &node)?));
             ack_log.reached(reporters.into_iter().filter_map(position), now_ms);

@@ -185,7 +185,9 @@ impl Member {
         let is_rested = facts.fitness.unfit_at.is_none_or(|at| facts.since(at) >= REST);
         let is_usable =
             self.view.borrow().members.get(&me).is_some_and(|me| me.is_durable() && !me.passed_over);
-        if is_rested && is_usable && facts.may_succeed() && !is_lacking {
+        // Where all nodes are short of CPU, the one that leads always seems the farthest.
+        let is_punctual = self.wire.pace(None).slowdown() == 1.0;
+        if is_rested && is_usable && is_punctual && facts.may_succeed() && !is_lacking {
             running.ended.run_until_cancelled(self.measure_distances()).await.unwrap_or_default()
         } else {
             Distances::new()

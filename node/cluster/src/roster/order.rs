@@ -24,8 +24,6 @@ const COMMIT_MAX: Duration = Duration::from_secs(1);
 const TRIALS: usize = 2;
 /// Releases from this level on read the records of the order.
 const LEVEL_MIN: u8 = 3;
-/// A slow region is tried this often.
-const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 impl RosterManager {
     #[doc(hidden)]
@@ -68,9 +66,8 @@ impl RosterManager {
         let (group, region) = (&replication.group, settings.region.as_str());
         while !has_bug(InjectedBug::SlowRegionsKeepOrdering) {
             let was_slow = replication.is_slow(region);
-            let pause =
-                if was_slow { RETRY_EVERY } else { replication.link.pace(None).of(Timer::SpeedCheck) };
-            tick_after(pause, TICK).await;
+            let timer = if was_slow { Timer::SpeedRetry } else { Timer::SpeedCheck };
+            tick_after(replication.link.pace(None).of(timer), TICK).await;
             let may_have_turned = match was_slow {
                 true => !group.is_stalled(),
                 false => {

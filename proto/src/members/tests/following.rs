@@ -9,6 +9,9 @@ struct Pop {
     is_answering: bool,
     /// The roster entries that the follower has been sent.
     entries: usize,
+    requests: usize,
+    /// The follower is short of CPU for so much of each half second.
+    starved_ms: u64,
 }
 
 impl Pop {
@@ -17,7 +20,7 @@ impl Pop {
         follower.feed(Input::Roster(nodes_of_par(3)));
         let mut delegate = Fixture::begins();
         delegate.members = Members::new(profile(1), Settings::default(), START);
-        Self { follower, delegate, is_answering: true, entries: 0 }
+        Self { follower, delegate, is_answering: true, entries: 0, requests: 0, starved_ms: 0 }
     }
 
     fn passes(&mut self, seconds: u64, par: &[RosterEntry]) {
@@ -26,9 +29,11 @@ impl Pop {
             if self.delegate.now.is_multiple_of(2_000) && !par.is_empty() {
                 self.delegate.par_publishes(100, self.delegate.now, par);
             }
+            self.follower.feed(Input::Starved { for_ms: self.starved_ms });
             self.follower.passes(500, &[1, 2]);
             for output in self.follower.asked() {
                 let Output::AskForNews { request, .. } = output else { continue };
+                self.requests += 1;
                 let news = self.is_answering.then(|| self.delegate.members.news(&request, self.delegate.now));
                 self.entries += news.iter().flatten().map(|pop| pop.roster.len()).sum::<usize>();
                 self.follower.feed(Input::News(news));
@@ -89,6 +94,21 @@ fn a_starved_follower_stops_listening_and_is_slow_to_begin_again() {
         states.push((pop.follower.members.is_following(), pop.follower.members.summary_pause_ms()));
     }
     assert_eq!(states, [(false, 2_000), (true, 4_000), (false, 2_000)]);
+}
+
+#[test]
+fn a_starved_follower_asks_for_news_a_quarter_as_often_and_suspects_nobody() {
+    let requests_in_a_minute = |starved_ms| {
+        let mut pop = Pop::new();
+        pop.passes(10, &nodes_of_par(9));
+        (pop.starved_ms, pop.requests) = (starved_ms, 0);
+        for _ in 0..60 {
+            pop.passes(1, &nodes_of_par(9));
+            assert_eq!(pop.follower.status(108), Some(Status::Alive));
+        }
+        pop.requests
+    };
+    assert_eq!([0, 500].map(requests_in_a_minute), [60, 15]);
 }
 
 #[test]

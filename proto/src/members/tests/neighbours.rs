@@ -290,6 +290,27 @@ fn a_starved_node_waits_four_times_as_long_for_a_silent_one() {
 }
 
 #[test]
+fn a_starved_node_of_a_large_pop_sends_no_more_pings_before_it_suspects_a_silent_one() {
+    let pings_until_suspicion = |for_ms: u64| {
+        let (mut fixture, mut pings) = (Fixture::among(&[1, 2, 3, 4, 5, 6, 7]), 0);
+        let silent = *fixture.members.successors().next().expect("a neighbour").0;
+        while fixture.view().members[&silent].status == Status::Alive {
+            pings += fixture.probes().iter().filter(|(target, _)| *target == silent).count();
+            fixture.now += 250;
+            fixture.feed(Input::Starved { for_ms });
+            (1..=7)
+                .filter(|number| id(*number) != silent)
+                .for_each(|number| fixture.receives_heartbeat(number));
+            fixture.feed(Input::Tick);
+        }
+        pings
+    };
+    let (punctual, starved) = (pings_until_suspicion(0), pings_until_suspicion(250));
+    // A round has one direct ping, and three through other nodes. Ticks can round one of them away.
+    assert!(punctual > 0 && starved <= punctual + 4, "{punctual} and {starved}");
+}
+
+#[test]
 fn a_node_known_only_from_a_roster_is_greeted_and_in_the_ring_until_it_stays_silent() {
     let mut fixture = Fixture::among(&[1]);
     let advertised = [
