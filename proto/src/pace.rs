@@ -8,6 +8,8 @@ use std::time::Duration;
 /// Timers that are later than this on average slow the node down, in proportion.
 const LATENESS_FREE: Duration = Duration::from_millis(20);
 const SLOWDOWN_MAX: f64 = 8.0;
+/// Routine calls that were rarer still would let their connections close, and need handshakes.
+const CLOCK_SLOWDOWN_MAX: f64 = 4.0;
 /// The slowest path on which every message arrives in time.
 const BYTES_PER_MS_MIN: u64 = 32;
 
@@ -98,13 +100,17 @@ impl Pace {
         self.slowed(timeout).saturating_add(2 * self.round_trip)
     }
 
-    /// How many times as long this node takes for everything. It is at least 1.
-    pub fn slowdown(self) -> f64 {
+    /// Whether all timers have their usual lengths.
+    pub fn is_punctual(self) -> bool {
+        self.lateness <= LATENESS_FREE
+    }
+
+    fn slowdown(self) -> f64 {
         self.lateness.div_duration_f64(LATENESS_FREE).clamp(1.0, SLOWDOWN_MAX)
     }
 
     fn slowed(self, time: Duration) -> Duration {
-        if self.slowdown() == 1.0 {
+        if self.is_punctual() {
             return time;
         }
         Duration::try_from_secs_f64(time.as_secs_f64() * self.slowdown()).unwrap_or(Duration::MAX)
@@ -121,7 +127,8 @@ pub struct PacedClock {
 impl PacedClock {
     /// Turns a monotonic time into one that has passed more slowly while the node was late.
     pub fn read_ms(&mut self, now_ms: u64, pace: Pace) -> u64 {
-        self.paced_ms += now_ms.saturating_sub(self.read_at_ms) as f64 / pace.slowdown();
+        self.paced_ms +=
+            now_ms.saturating_sub(self.read_at_ms) as f64 / pace.slowdown().min(CLOCK_SLOWDOWN_MAX);
         self.read_at_ms = self.read_at_ms.max(now_ms);
         self.paced_ms as u64
     }
@@ -153,7 +160,10 @@ mod tests {
         let read = |(now_ms, lateness_ms)| {
             clock.read_ms(now_ms, Pace { lateness: Duration::from_millis(lateness_ms), ..Pace::default() })
         };
-        assert_eq!([(1_000, 0), (2_000, 80), (3_000, 20)].map(read), [1_000, 1_250, 2_250]);
+        assert_eq!(
+            [(1_000, 0), (2_000, 40), (3_000, 500), (4_000, 20)].map(read),
+            [1_000, 1_500, 1_750, 2_750]
+        );
     }
 
     #[test]

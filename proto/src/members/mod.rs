@@ -189,7 +189,7 @@ impl Members {
                 // The answers are late too, and each repeated ping goes through three further nodes.
                 self.near.values_mut().for_each(|record| record.pings.postpone(lost_ms));
                 if self.is_frugal() {
-                    self.following.next_ms += lost_ms;
+                    self.following.postpone(lost_ms);
                 }
             }
             Input::Silent(nodes) => self.on_silent(&nodes, now, &mut outputs),

@@ -52,7 +52,7 @@ pub(super) struct Following {
     listens_until_ms: UnixMs,
     /// When the request in flight was sent.
     asked_ms: Option<UnixMs>,
-    pub(super) next_ms: UnixMs,
+    next_ms: UnixMs,
     /// When the last request with an answer was sent.
     answered_ms: Option<UnixMs>,
     /// Each failure turns to another node.
@@ -62,6 +62,13 @@ pub(super) struct Following {
     own_hash: u64,
     /// Numbers the news like the summaries of a speaker.
     received: u64,
+}
+
+impl Following {
+    /// Delays the next request for news.
+    pub(super) fn postpone(&mut self, by_ms: u64) {
+        self.next_ms += by_ms;
+    }
 }
 
 impl Members {

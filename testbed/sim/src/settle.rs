@@ -117,5 +117,9 @@ fn is_far_from(node: &Node, voters: &[NodeId]) -> bool {
             .map(|to| world.plan.geography.round_trip_ms(from.process.site(), to.process.site()))
             .sum()
     };
-    voters.iter().any(|other| total_ms(node) > total_ms(other) * 3 / 2 + 100)
+    // On shared cores a voter can be late for good, and then does not offer to lead.
+    let may_lead = |voter: &Node| {
+        world.plan.geography.nodes_per_core.is_none() || voter.link.policy.pace(None).is_punctual()
+    };
+    voters.iter().any(|other| may_lead(other) && total_ms(node) > total_ms(other) * 3 / 2 + 100)
 }

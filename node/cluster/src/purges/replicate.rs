@@ -30,7 +30,7 @@ use starling_link::Caller;
 use starling_proto::{
     NodeId,
     members::{PopMembers, View},
-    pace::{PacedClock, Timer},
+    pace::{Pace, PacedClock, Timer},
     purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
     ring::ShieldRings,
     roster::Roster,
@@ -293,8 +293,10 @@ impl Replicator {
     fn decide(&self, input: Input) -> Vec<Output> {
         let Parts { clock, ack_log, link, .. } = &self.0.parts;
         let (now_ms, pace) = (clock.up_ms(), link.pace(None));
-        let paced_ms = self.0.replica_clock.lock().read_ms(now_ms, pace);
         let mut replica = self.0.replica.lock();
+        // Catching up is no routine, and `SEEK_PEERS` does not grow.
+        let pace = if replica.is_caught_up() { pace } else { Pace::default() };
+        let paced_ms = self.0.replica_clock.lock().read_ms(now_ms, pace);
         let mut reporters = Vec::new();
         match &input {
             Input::Applied(stamp) => {

@@ -186,7 +186,7 @@ impl Member {
         let is_usable =
             self.view.borrow().members.get(&me).is_some_and(|me| me.is_durable() && !me.passed_over);
         // Where all nodes are short of CPU, the one that leads always seems the farthest.
-        let is_punctual = self.wire.pace(None).slowdown() == 1.0;
+        let is_punctual = self.wire.pace(None).is_punctual();
         if is_rested && is_usable && is_punctual && facts.may_succeed() && !is_lacking {
             running.ended.run_until_cancelled(self.measure_distances()).await.unwrap_or_default()
         } else {

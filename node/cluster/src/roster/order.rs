@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use starling_api::regions::Order;
 use starling_base::{
-    clock::tick_after,
+    clock::next_tick,
     simulation::{InjectedBug, RareBranch, has_bug, reach},
 };
 use starling_proto::{
@@ -13,7 +13,7 @@ use starling_proto::{
     purge::{Change, EntryId, Region, kinds::ORDER},
     wire::Proposal,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{CommandError, Parts, RegionState, RosterManager, TICK};
 use crate::purges::order::{CHOSEN, SLOW};
@@ -67,7 +67,12 @@ impl RosterManager {
         while !has_bug(InjectedBug::SlowRegionsKeepOrdering) {
             let was_slow = replication.is_slow(region);
             let timer = if was_slow { Timer::SpeedRetry } else { Timer::SpeedCheck };
-            tick_after(replication.link.pace(None).of(timer), TICK).await;
+            // The pause shrinks again as soon as this node is punctual.
+            let began = Instant::now();
+            next_tick(TICK).await;
+            while began.elapsed() + TICK / 2 < replication.link.pace(None).of(timer) {
+                next_tick(TICK).await;
+            }
             let may_have_turned = match was_slow {
                 true => !group.is_stalled(),
                 false => {

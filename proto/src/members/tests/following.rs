@@ -97,7 +97,7 @@ fn a_starved_follower_stops_listening_and_is_slow_to_begin_again() {
 }
 
 #[test]
-fn a_starved_follower_asks_for_news_a_quarter_as_often_and_suspects_nobody() {
+fn a_starved_follower_asks_for_news_less_often_and_suspects_nobody() {
     let requests_in_a_minute = |starved_ms| {
         let mut pop = Pop::new();
         pop.passes(10, &nodes_of_par(9));
@@ -108,7 +108,8 @@ fn a_starved_follower_asks_for_news_a_quarter_as_often_and_suspects_nobody() {
         }
         pop.requests
     };
-    assert_eq!([0, 500].map(requests_in_a_minute), [60, 15]);
+    // The pause of 875 ms ends at the second tick, and four times that at the seventh.
+    assert_eq!([0, 500].map(requests_in_a_minute), [60, 17]);
 }
 
 #[test]
